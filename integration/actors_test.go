@@ -24,35 +24,35 @@ import (
 // panicInjector makes one actor panic once. It serves as the runtime's log handler and as its
 // source of Redis credentials, because actors call both on their own goroutines. Once armed, it
 // panics when the package of the chosen actor appears on the call stack.
-type bug struct {
+type panicInjector struct {
 	slog.Handler
-	in    string
-	armed atomic.Bool
+	actorPackage string
+	armed        atomic.Bool
 }
 
-func (b *bug) Enabled(context.Context, slog.Level) bool {
+func (b *panicInjector) Enabled(context.Context, slog.Level) bool {
 	stack := string(debug.Stack())
 	ignored := strings.Contains(stack, "supervise.(*System).log")
-	if !ignored && strings.Contains(stack, "actors/"+b.in) && b.armed.Swap(false) {
+	if !ignored && strings.Contains(stack, "actors/"+b.actorPackage) && b.armed.Swap(false) {
 		panic("a bug")
 	}
 	return false
 }
 
-func (b *bug) credentials(ctx context.Context) (user, password string, err error) {
-	if b.in != "archiver" { // other actors of package archiver also dial, and must not be hit
+func (b *panicInjector) credentials(ctx context.Context) (user, password string, err error) {
+	if b.actorPackage != "archiver" { // other actors of package archiver also dial, and must not be hit
 		b.Enabled(ctx, 0)
 	}
 	return "", "", nil
 }
 
 // A panic restarts its actor alone. Nothing is lost, and the console shows the restart.
-func TestPanicInEachActor(t *testing.T) {
+func TestPanicRestartsOnlyItsActor(t *testing.T) {
 	t.Parallel()
 	for pkg, name := range map[string]string{"publisher": "publisher", "streamconsumer": "group/g/m", "retention": "retention", "archiver": "archiver"} {
 		t.Run(pkg, func(t *testing.T) {
 			t.Parallel()
-			ctx, srv, b := wait.Context(t), redistest.Start(t), &bug{Handler: slog.DiscardHandler, in: pkg}
+			ctx, srv, b := wait.Context(t), redistest.Start(t), &panicInjector{Handler: slog.DiscardHandler, actorPackage: pkg}
 			cfg := runtime.StreamConfig{Name: streamName, Retention: evtlog.KeepLast(200)}
 			if pkg != "retention" {
 				cfg.Archive = openArchiveFile(t)
@@ -74,7 +74,7 @@ func TestPanicInEachActor(t *testing.T) {
 					}
 				}
 				appendLoop(ctx, t, s, 4, 50, got, nil)
-				wait.For(t, "drained and swept", func() bool { return rt.Drain(ctx) == nil && s.ArchiveAndTrim(ctx) == nil })
+				wait.For(t, "drained and archived", func() bool { return rt.Drain(ctx) == nil && s.ArchiveAndTrim(ctx) == nil })
 			}
 			for id := range got.ids {
 				if _, ok := handled.Load(id); !ok {
@@ -84,7 +84,7 @@ func TestPanicInEachActor(t *testing.T) {
 			if records := collect(t, s, evtlog.Window{}); cfg.Archive != nil {
 				got.check(t, records, false)
 			} else if len(records) < 200 || len(records) >= 300 {
-				t.Errorf("%d records are live, want 200 to 299", len(records))
+				t.Errorf("%d records are in Redis, want 200 to 299", len(records))
 			}
 			path := fmt.Sprintf("stream/%s/%s", streamName, name)
 			for _, n := range rt.Health().Components {
@@ -92,13 +92,13 @@ func TestPanicInEachActor(t *testing.T) {
 					t.Errorf("%+v", n)
 				}
 			}
-			consoleShows(t, rt, `"name":"`+name+`","state":"ready"[^}]*"restarts":[1-9][^}]*panic: a bug`)
+			waitForConsoleComponents(t, rt, `"name":"`+name+`","state":"ready"[^}]*"restarts":[1-9][^}]*panic: a bug`)
 		})
 	}
 }
 
 // waitForConsoleComponents waits until the console's list of components matches pattern.
-func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
+func waitForConsoleComponents(t *testing.T, rt *runtime.Runtime, pattern string) {
 	t.Helper()
 	pages, err := console.New(rt, console.Options{})
 	if err != nil {
@@ -116,7 +116,7 @@ func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
 func TestIdleStreamWakes(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), openArchiveFile(t)
-	oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)})
+	startWithStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)})
 	leases := func() string { return srv.Do("EXISTS", key+":lease:archive", key+":lease:late") }
 	for _, change := range [][]string{{"XADD", key, "*", "n", "1"}, {"FLUSHALL"}} {
 		wait.For(t, "the actors work", func() bool { return leases() == ":2" })

@@ -17,7 +17,7 @@ import (
 )
 
 // archiveAndExpectLength archives and trims a stream, and checks how many entries remain in Redis.
-func sweepTo(t *testing.T, s *runtime.Stream, want int64) {
+func archiveAndExpectLength(t *testing.T, s *runtime.Stream, want int64) {
 	t.Helper()
 	swept := s.ArchiveAndTrim(t.Context())
 	if info, err := s.Admin().Info(t.Context()); errors.Join(swept, err) != nil || info.Length != want {
@@ -25,7 +25,7 @@ func sweepTo(t *testing.T, s *runtime.Stream, want int64) {
 	}
 }
 
-func healthSays(t *testing.T, rt *runtime.Runtime, text string) {
+func waitForHealthError(t *testing.T, rt *runtime.Runtime, text string) {
 	t.Helper()
 	wait.For(t, "health to say "+text, func() bool {
 		for _, c := range rt.Health().Components {
@@ -61,11 +61,11 @@ func TestAdoptedStreamKeepsEntriesThatCannotBeArchived(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, id := range []string{badID, large} {
-		sweepTo(t, orders, int64(5-2*i))
-		healthSays(t, rt, "XDEL orders "+id)
+		archiveAndExpectLength(t, orders, int64(5-2*i))
+		waitForHealthError(t, rt, "XDEL orders "+id)
 		srv.Do("XDEL", "orders", id)
 	}
-	sweepTo(t, orders, 1)
+	archiveAndExpectLength(t, orders, 1)
 	if got := collect(t, orders, evtlog.Window{}); len(got) != 4 {
 		t.Errorf("the log has %d records", len(got))
 	}
@@ -83,12 +83,12 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "orders", Retention: evtlog.Keep{Last: 1, Exact: true}}}})
 	orders := rt.Stream("orders")
 	srv.Do("XACK", "orders", "mail", "1730000000000-1", "1730000000000-3")
-	sweepTo(t, orders, 4)
-	healthSays(t, rt, `"mail"`)
+	archiveAndExpectLength(t, orders, 4)
+	waitForHealthError(t, rt, `"mail"`)
 	srv.Do("XACK", "orders", "mail", "1730000000000-2")
-	sweepTo(t, orders, 2)
+	archiveAndExpectLength(t, orders, 2)
 	srv.Do("XGROUP", "DESTROY", "orders", "mail")
-	sweepTo(t, orders, 1)
+	archiveAndExpectLength(t, orders, 1)
 	wait.For(t, "health", func() bool { return rt.Health().OK() })
 
 	srv.Do("SET", "orders:count", "6")
@@ -97,7 +97,7 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 	}
 }
 
-func TestDeleteLeavesAKeyThatIsNoStream(t *testing.T) {
+func TestDeleteKeepsRedisKeyOfAnotherType(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("HSET", "users", "ada", "1")
@@ -115,7 +115,7 @@ func TestAdoptedStreamIsReadByKey(t *testing.T) {
 	}
 	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)}
 	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
-	sweepTo(t, orders, 1)
+	archiveAndExpectLength(t, orders, 1)
 	if got := collect(t, orders.Key("ada"), evtlog.Window{}); len(got) != 3 {
 		t.Errorf("the key has %d records", len(got))
 	}
@@ -143,7 +143,7 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 			id, _, err := s.Key(key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")})
 			must(id, err)
 		}
-		sweepTo(t, s, 1)
+		archiveAndExpectLength(t, s, 1)
 		fail := func(context.Context, evtlog.Delivery) error { return errors.New("no") }
 		must(s.Group("late").Consume(ctx, fail, runtime.ConsumerConfig{Start: evtlog.FromOldest, MaxDeliveries: 1}))
 		must(nil, rt.Drain(ctx))

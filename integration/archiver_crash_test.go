@@ -21,7 +21,7 @@ import (
 // This test simulates a crash of the archiver after each of its steps, with appends between the
 // steps, and then starts a new archiver. Both after the crash and after the recovery, a read must
 // return every acknowledged record exactly once.
-func TestArchiveBeforeTrim(t *testing.T) {
+func TestArchiverCrashAtAnyStepLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	for _, step := range []string{
 		"append between read and trim", "after the pages", "after the commit",
@@ -29,9 +29,9 @@ func TestArchiveBeforeTrim(t *testing.T) {
 	} {
 		t.Run(step, func(t *testing.T) {
 			srv := redistest.Start(t)
-			_, log := oneStream(t, srv, runtime.StreamConfig{})
+			_, log := startWithStream(t, srv, runtime.StreamConfig{})
 			store := openArchiveFile(t)
-			live := client(t, srv)
+			live := openRedisLog(t, srv)
 			reader := logreader.New(streamName, live, store)
 			got := newReceipts()
 			for range 3 {
@@ -39,13 +39,13 @@ func TestArchiveBeforeTrim(t *testing.T) {
 				// The first archiver crashes at the step, and the second archiver completes the
 				// cycle.
 				between := func() { appendLoop(testContext(t), t, log, 4, 5, got, nil) }
-				f := &faulty{Log: live, Archive: store, crashAt: step, between: between}
+				f := &crashInjector{Log: live, Archive: store, crashAt: step, between: between}
 				srv.Do("DEL", redislog.LeaseKey(streamName, "archive")) // simulates the expiry of the previous archiver's lease
-				sweepOnce(t, f, true)
+				runArchiverCycle(t, f, true)
 				got.check(t, collect(t, reader, evtlog.Window{}), false)
 				f.crashAt = ""
 				srv.Do("DEL", redislog.LeaseKey(streamName, "archive"))
-				sweepOnce(t, f, false)
+				runArchiverCycle(t, f, false)
 				got.check(t, collect(t, reader, evtlog.Window{}), false)
 			}
 			if n := srv.Do("XLEN", key); n == ":0" {
@@ -63,7 +63,7 @@ var errCrash = errors.New("crash")
 
 // runArchiverCycle starts a new archiver that keeps 20 records in Redis, runs one cycle and stops
 // it.
-func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
+func runArchiverCycle(t *testing.T, f *crashInjector, mayCrash bool) {
 	t.Helper()
 	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Interval: time.Hour}, f, f)
 	system := supervise.NewSystem(supervise.Config{Logger: slog.New(slog.DiscardHandler)})
@@ -82,29 +82,29 @@ func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
 
 // crashInjector wraps Redis and the archive. It forwards the archiver's calls until the step
 // crashAt, and fails that step and all later ones, as if the process had crashed.
-type faulty struct {
+type crashInjector struct {
 	*redislog.Log
 	archive.Archive
-	crashAt string
-	between func()
-	dead    bool
+	crashAt    string
+	between    func()
+	hasCrashed bool
 }
 
 // Count selects the archive's method, because both embedded types declare a Count.
-func (f *faulty) Count(ctx context.Context, s evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
+func (f *crashInjector) Count(ctx context.Context, s evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	return f.Archive.Count(ctx, s, cuts)
 }
 
-func (f *faulty) at(step string) error {
+func (f *crashInjector) at(step string) error {
 	f.between()
-	if f.dead || f.crashAt == step {
-		f.dead = f.crashAt != ""
+	if f.hasCrashed || f.crashAt == step {
+		f.hasCrashed = f.crashAt != ""
 		return errCrash
 	}
 	return nil
 }
 
-func (f *faulty) Append(ctx context.Context, s evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (f *crashInjector) Append(ctx context.Context, s evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	if err := f.at("after the pages"); err != nil {
 		return evtid.ID{}, err
 	}
@@ -115,15 +115,15 @@ func (f *faulty) Append(ctx context.Context, s evtlog.StreamName, prev evtid.ID,
 	return w, err
 }
 
-func (f *faulty) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, error) {
-	f.dead = f.dead && f.crashAt != ""
-	if f.dead {
+func (f *crashInjector) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, error) {
+	f.hasCrashed = f.hasCrashed && f.crashAt != ""
+	if f.hasCrashed {
 		return redislog.Rewind{}, errCrash
 	}
 	return f.Log.Compare(ctx, w)
 }
 
-func (f *faulty) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
+func (f *crashInjector) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
 	if err := f.at("before the watermark is published"); err != nil {
 		return false, err
 	}
@@ -134,7 +134,7 @@ func (f *faulty) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.
 	return published, err
 }
 
-func (f *faulty) TrimThrough(ctx context.Context, through, archived evtid.ID) (redislog.TrimResult, error) {
+func (f *crashInjector) TrimThrough(ctx context.Context, through, archived evtid.ID) (redislog.TrimResult, error) {
 	if err := f.at("before the trim"); err != nil {
 		return redislog.TrimResult{}, err
 	}

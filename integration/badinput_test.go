@@ -16,10 +16,10 @@ import (
 )
 
 // Each invalid input must return its typed error, with the offending value in the message.
-func TestRefusedInput(t *testing.T) {
+func TestInvalidInputIsRejectedWithoutWriting(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ctx := testContext(t)
 	day := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	read := func(w evtlog.Window) error {
@@ -57,7 +57,7 @@ func TestRefusedInput(t *testing.T) {
 }
 
 // Each error must name the field, server or stream that caused it, and must not reveal a password.
-func TestRefusedStart(t *testing.T) {
+func TestStartErrorNamesItsCause(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	locked := redistest.Start(t, "--requirepass", "right")

@@ -17,7 +17,7 @@ func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	store := openArchiveFile(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Durability: runtime.Commit, Archive: store})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Durability: runtime.Commit, Archive: store})
 	ids := appendN(t, log, 60)
 	wait.For(t, "everything archived", func() bool {
 		w, err := log.Admin().Watermark(testContext(t))

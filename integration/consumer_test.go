@@ -64,7 +64,7 @@ func (d *deliveries) get(id evtid.ID) (found evtlog.Delivery, times int) {
 	return found, times
 }
 
-// appendN appends n records and returns their ids.
+// appendN appends n records and returns their IDs.
 func appendN(t *testing.T, log *runtime.Stream, n int) []evtid.ID {
 	t.Helper()
 	var ids []evtid.ID
@@ -80,9 +80,9 @@ func appendN(t *testing.T, log *runtime.Stream, n int) []evtid.ID {
 
 // simulateCrashedConsumer creates the group "g" as evtlog would, and leaves n entries pending for a
 // consumer that is not running.
-func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
+func simulateCrashedConsumer(t *testing.T, srv *redistest.Server, member string, n int) {
 	t.Helper()
-	if _, err := client(t, srv).Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
+	if _, err := openRedisLog(t, srv).Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	srv.Do("XREADGROUP", "GROUP", "g", member, "COUNT", fmt.Sprint(n), "STREAMS", key, ">")
@@ -101,12 +101,12 @@ func pending(srv *redistest.Server) string { return srv.Do("XPENDING", key, "g",
 // nothingPending is the first line of an empty XPENDING reply.
 const nothingPending = "*0"
 
-func TestOwnPendingFirst(t *testing.T) {
+func TestConsumerHandlesItsPendingEntriesFirst(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
-	crashed(t, srv, "m1", 10)
+	simulateCrashedConsumer(t, srv, "m1", 10)
 	var got deliveries
 	start(t, consumerConfig(srv, "m1", got.handle))
 	wait.For(t, "all handled", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
@@ -123,9 +123,9 @@ func TestOwnPendingFirst(t *testing.T) {
 func TestDeadPeerIsReclaimed(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
-	crashed(t, srv, "dead", 10)
+	simulateCrashedConsumer(t, srv, "dead", 10)
 	var got deliveries
 	agePending(srv, "dead", ids[:10])
 	start(t, consumerConfig(srv, "alive", got.handle))
@@ -137,10 +137,10 @@ func TestDeadPeerIsReclaimed(t *testing.T) {
 	}
 }
 
-func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
+func TestPoisonRecordDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
 	poison, panics := ids[1], ids[3]
 	var got deliveries
@@ -170,18 +170,18 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	store := openArchiveFile(t)
-	writer, log := oneStream(t, srv, runtime.StreamConfig{}) // no retention yet, because the consumers must read first
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{}) // no retention yet, because the consumers must read first
 	ids := appendN(t, log, 20)
 	stop(t, writer)
-	crashed(t, srv, "m1", 5)
-	crashed(t, srv, "dead", 5)
+	simulateCrashedConsumer(t, srv, "m1", 5)
+	simulateCrashedConsumer(t, srv, "dead", 5)
 	agePending(srv, "dead", ids[5:10])
-	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(3), Archive: store})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(3), Archive: store})
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if n := srv.Do("XLEN", key); n != ":3" {
-		t.Fatalf("%s entries are live", n)
+		t.Fatalf("%s entries are in Redis", n)
 	}
 	var got deliveries
 	start(t, consumerConfig(srv, "m1", got.handle))

@@ -81,7 +81,7 @@ func (f *failover) append(n int) (ids []evtid.ID) {
 }
 
 // waitForReplica waits until the replica stores the record last.
-func (f *failover) replicated(last evtid.ID) {
+func (f *failover) waitForReplica(last evtid.ID) {
 	f.t.Helper()
 	wait.For(f.t, "the replica has caught up", func() bool {
 		return f.replica.Do("XRANGE", key, last.Entry(), last.Entry()) == "*1"
@@ -89,7 +89,7 @@ func (f *failover) replicated(last evtid.ID) {
 }
 
 // stopReplication detaches the replica, while the primary continues to serve its clients.
-func (f *failover) part() { f.replica.Do("REPLICAOF", "NO", "ONE") }
+func (f *failover) stopReplication() { f.replica.Do("REPLICAOF", "NO", "ONE") }
 
 // promote disconnects all clients and routes their new connections to the replica.
 func (f *failover) promote() {
@@ -106,12 +106,12 @@ func (f *failover) handledAll(ids []evtid.ID) bool {
 // The old primary acknowledges records that never reach the replica. After the failover, exactly
 // those records must be reported as one lost range. Later appends must get higher IDs and reach the
 // group.
-func TestFailoverThrowsRecordsAway(t *testing.T) {
+func TestRecordsLostInFailoverAreReported(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{})
 	kept := f.append(50)
-	f.replicated(kept[49])
-	f.part()
+	f.waitForReplica(kept[49])
+	f.stopReplication()
 	thrown := f.append(20)
 	f.promote()
 	next := f.append(30)
@@ -132,7 +132,7 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 }
 
 // With StreamConfig.Replicas, an append that only the primary has stored must return an error.
-func TestFailoverWithReplicas(t *testing.T) {
+func TestUnreplicatedAppendReturnsError(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
 	var kept []evtid.ID
@@ -145,7 +145,7 @@ func TestFailoverWithReplicas(t *testing.T) {
 		}
 		return len(kept) == 10
 	})
-	f.part()
+	f.stopReplication()
 	id, err := f.log.Append(testContext(t), evtlog.F("v", "alone"))
 	var few *evtlog.NotReplicatedError
 	if !errors.As(err, &few) || few.Want != 1 || few.Got != 0 || few.ID != id {

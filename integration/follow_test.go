@@ -38,18 +38,18 @@ var followBody = strings.Repeat("x", 16<<10)
 // This test follows a stream while all connections are closed about once a second, and stalls the
 // follower for several seconds. The follower must receive every record once and in order. The stall
 // must neither accumulate records in memory nor hold up archiving.
-func TestFollowEqualsTheLog(t *testing.T) {
+func TestSlowFollowerReceivesEveryRecordAcrossDisconnects(t *testing.T) {
 	long.SkipIfShort(t)
 	limit, long := soak(t, 8*time.Second)
 	stall := 5 * time.Second
 	if long {
 		stall = 90 * time.Second
 	}
-	f := newFollowed(t)
+	f := newFollowedStream(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	work.Go(func() { f.append(ctx) })
-	work.Go(func() { f.cut(ctx) })
+	work.Go(func() { f.disconnectRandomly(ctx) })
 	defer work.Wait()
 	defer cancel()
 
@@ -72,7 +72,7 @@ func TestFollowEqualsTheLog(t *testing.T) {
 		}
 		if !stallAt.IsZero() && time.Now().After(stallAt) {
 			stallAt = time.Time{}
-			f.standStill(stall)
+			f.stallFollower(stall)
 			time.AfterFunc(limit*2/3, cancel)
 		}
 		if _, last := rec.Get(fieldLast); last {
@@ -80,32 +80,32 @@ func TestFollowEqualsTheLog(t *testing.T) {
 		}
 	}
 	work.Wait()
-	t.Logf("%d records followed, %d errors reported, %d cuts, %d connections made", len(got), outages, f.cuts, f.proxy.Accepted())
+	t.Logf("%d records followed, %d errors reported, %d cuts, %d connections made", len(got), outages, f.disconnects, f.proxy.Accepted())
 	if !slices.Equal(got, f.ids) {
 		t.Errorf("%d records were followed, %d were appended; they are not the same in the same order", len(got), len(f.ids))
 	}
-	if f.cuts == 0 {
+	if f.disconnects == 0 {
 		t.Error("the faults did not happen; the test has shown nothing")
 	}
 }
 
 // followedStream is a stream that is written, archived and followed through a fault-injecting
 // proxy.
-type followed struct {
-	t     *testing.T
-	rnd   *rand.Rand
-	proxy *faultproxy.Proxy
-	rt    *runtime.Runtime
-	log   *runtime.Stream
-	cuts  int
+type followedStream struct {
+	t           *testing.T
+	rnd         *rand.Rand
+	proxy       *faultproxy.Proxy
+	rt          *runtime.Runtime
+	log         *runtime.Stream
+	disconnects int
 
 	mu  sync.Mutex
 	ids []evtid.ID
 }
 
-func newFollowed(t *testing.T) *followed {
+func newFollowedStream(t *testing.T) *followedStream {
 	t.Helper()
-	f := &followed{t: t, rnd: random(t)}
+	f := &followedStream{t: t, rnd: random(t)}
 	srv := redistest.Start(t)
 	f.proxy = faultproxy.Start(t, srv.Addr)
 	f.rt = start(t, fixture.Process{
@@ -119,7 +119,7 @@ func newFollowed(t *testing.T) *followed {
 }
 
 // append writes records at followRate until ctx is done. Every tenth record has no announcement.
-func (f *followed) append(ctx context.Context) {
+func (f *followedStream) append(ctx context.Context) {
 	tick := time.NewTicker(time.Second / followRate)
 	defer tick.Stop()
 	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
@@ -149,19 +149,19 @@ func (f *followed) append(ctx context.Context) {
 }
 
 // disconnectRandomly closes all connections at random intervals until ctx is done.
-func (f *followed) cut(ctx context.Context) {
+func (f *followedStream) disconnectRandomly(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(time.Duration(300+f.rnd.IntN(1200)) * time.Millisecond):
 			f.proxy.CutAll()
-			f.cuts++
+			f.disconnects++
 		}
 	}
 }
 
-func (f *followed) count() int {
+func (f *followedStream) count() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.ids)
@@ -169,7 +169,7 @@ func (f *followed) count() int {
 
 // stallFollower blocks for at least d. It checks that the records appended meanwhile are archived
 // and do not stay in memory.
-func (f *followed) standStill(d time.Duration) {
+func (f *followedStream) stallFollower(d time.Duration) {
 	appended, heap := f.count(), heapInUse()
 	wait.Pace(d)
 	wait.For(f.t, "enough appends", func() bool { return (f.count()-appended)*len(followBody) >= stallBytes })

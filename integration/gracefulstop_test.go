@@ -44,7 +44,7 @@ func stopDuring(t *testing.T, interrupt bool) *redistest.Server {
 		_ = rt.Consumers()[0].Stop(ctx)
 	}
 	stop(t, rt)
-	last, _ := client(t, srv).Last(t.Context())
+	last, _ := openRedisLog(t, srv).Last(t.Context())
 	if w, err := store.Watermark(t.Context(), streamName); err != nil || w != last {
 		t.Errorf("archived up to %s, %v; want %s", w, err, last)
 	}

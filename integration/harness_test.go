@@ -31,8 +31,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if text := os.Getenv(memberEnv); text != "" {
-		runMember(text)
+	if text := os.Getenv(consumerEnv); text != "" {
+		runConsumerProcess(text)
 		return
 	}
 	if text := os.Getenv(writerEnv); text != "" {
@@ -84,7 +84,7 @@ func stop(t *testing.T, rt *runtime.Runtime) {
 }
 
 // startWithStream starts a runtime on srv, and opens the stream q/s with the configuration s.
-func oneStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*runtime.Runtime, *runtime.Stream) {
+func startWithStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*runtime.Runtime, *runtime.Stream) {
 	t.Helper()
 	s.Name = streamName
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{s}})
@@ -111,7 +111,7 @@ func openArchiveFile(t *testing.T) *archivefile.File {
 }
 
 // openRedisLog returns direct access to the stream q/s in Redis, without a runtime.
-func client(t *testing.T, srv *redistest.Server) *redislog.Log {
+func openRedisLog(t *testing.T, srv *redistest.Server) *redislog.Log {
 	t.Helper()
 	c, err := redislog.Open(testContext(t), redislog.Config{URL: srv.URL()})
 	if err != nil {
@@ -147,7 +147,7 @@ func (r *receipts) add(t *testing.T, id evtid.ID, value string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if old, twice := r.ids[id]; twice {
-		t.Errorf("id %s was given to %q and to %q", id, old, value)
+		t.Errorf("ID %s was given to %q and to %q", id, old, value)
 	}
 	r.ids[id] = value
 }

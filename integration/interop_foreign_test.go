@@ -20,20 +20,20 @@ import (
 
 // rawClient is a minimal client for the Redis protocol. It shares no code with evtlog, so that it
 // can represent a program in another language.
-type plain struct {
+type rawClient struct {
 	conn net.Conn
 	r    *bufio.Reader
 	sent [][]string
 }
 
-func dialPlain(t *testing.T, addr string) *plain {
+func dialRawClient(t *testing.T, addr string) *rawClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	return &plain{conn: conn, r: bufio.NewReader(conn)}
+	return &rawClient{conn: conn, r: bufio.NewReader(conn)}
 }
 
 // rejection is an error reply.
@@ -42,7 +42,7 @@ type rejection string
 func (e rejection) Error() string { return string(e) }
 
 // do sends a command and returns the reply: string, int64, []any, or nil.
-func (p *plain) do(words ...string) (any, error) {
+func (p *rawClient) do(words ...string) (any, error) {
 	p.sent = append(p.sent, words)
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%d\r\n", len(words))
@@ -56,7 +56,7 @@ func (p *plain) do(words ...string) (any, error) {
 }
 
 // must calls do and fails the test on an error. Call it only from the test's goroutine.
-func (p *plain) must(t *testing.T, words ...string) any {
+func (p *rawClient) must(t *testing.T, words ...string) any {
 	t.Helper()
 	reply, err := p.do(words...)
 	if err != nil {
@@ -65,7 +65,7 @@ func (p *plain) must(t *testing.T, words ...string) any {
 	return reply
 }
 
-func (p *plain) read() (any, error) {
+func (p *rawClient) read() (any, error) {
 	line, err := p.r.ReadString('\n')
 	if err != nil {
 		return nil, err
@@ -136,8 +136,8 @@ func ofOneStream(reply any) []foreignEntry {
 // first drains its pending entries. Each poll then claims idle entries from the start of the
 // pending list and reads new ones. It acknowledges entries individually, and never resets their
 // idle time while it works.
-type foreignMember struct {
-	*plain
+type foreignConsumer struct {
+	*rawClient
 	key, group, name, start string
 	beatMS, minIdleMS       int
 	count                   int
@@ -145,7 +145,7 @@ type foreignMember struct {
 }
 
 // begin creates the group and drains the consumer's own pending entries.
-func (m *foreignMember) begin() error {
+func (m *foreignConsumer) begin() error {
 	_, err := m.do("XGROUP", "CREATE", m.key, m.group, m.start, "MKSTREAM")
 	var no rejection
 	if err != nil && !(errors.As(err, &no) && strings.HasPrefix(string(no), "BUSYGROUP")) {
@@ -164,7 +164,7 @@ func (m *foreignMember) begin() error {
 }
 
 // poll handles one batch of claimed entries and one batch of new entries.
-func (m *foreignMember) beat() error {
+func (m *foreignConsumer) poll() error {
 	reply, err := m.do("XAUTOCLAIM", m.key, m.group, m.name, strconv.Itoa(m.minIdleMS), "0", "COUNT", strconv.Itoa(m.count))
 	if err != nil {
 		return err
@@ -179,7 +179,7 @@ func (m *foreignMember) beat() error {
 	return m.work(ofOneStream(reply))
 }
 
-func (m *foreignMember) work(entries []foreignEntry) error {
+func (m *foreignConsumer) work(entries []foreignEntry) error {
 	for _, e := range entries {
 		m.handle(e)
 		if _, err := m.do("XPENDING", m.key, m.group, e.id, e.id, "1"); err != nil {
@@ -247,13 +247,13 @@ func decoded(t *testing.T, s string) string {
 
 // The interoperability tests are meaningful only if foreignConsumer behaves like EchoMQ, so this
 // test compares its commands with the recorded ones.
-func TestForeignMemberIsTheReference(t *testing.T) {
+func TestForeignConsumerSendsSameCommandsAsEchoMQ(t *testing.T) {
 	t.Parallel()
 	ops, _ := golden(t)
 	srv := redistest.Start(t)
 	const stream = "emq:{labwire}:stream:g"
 	entry := func(n int) string { return fmt.Sprintf("1746090000%03d-0", n) }
-	set := dialPlain(t, srv.Addr)
+	set := dialRawClient(t, srv.Addr)
 	pendingAt := func(member string, n int) {
 		set.must(t, "XGROUP", "CREATE", stream, "grp", "0", "MKSTREAM")
 		set.must(t, "XADD", stream, entry(n), "n", strconv.Itoa(n))
@@ -286,8 +286,8 @@ func TestForeignMemberIsTheReference(t *testing.T) {
 			set.must(t, "FLUSHALL")
 			prepare()
 			in := op.Input
-			m := &foreignMember{
-				plain: dialPlain(t, srv.Addr), key: stream, group: in.Group, name: in.Consumer, start: "0",
+			m := &foreignConsumer{
+				rawClient: dialRawClient(t, srv.Addr), key: stream, group: in.Group, name: in.Consumer, start: "0",
 				beatMS: in.BeatMS, minIdleMS: in.MinIdleMS, count: in.Count, handle: func(foreignEntry) {},
 			}
 			if in.GroupStart == "new" {
@@ -297,7 +297,7 @@ func TestForeignMemberIsTheReference(t *testing.T) {
 				t.Fatal(err)
 			}
 			for len(m.sent) < len(op.Commands) {
-				if err := m.beat(); err != nil {
+				if err := m.poll(); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -18,19 +18,19 @@ import (
 
 // A failover or an operator can move a group's position back. Every record after the new position
 // must then be redelivered in order, with its original ID.
-func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
+func TestRewoundGroupRedeliversInOrder(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 50)
 	var got deliveries
 	start(t, consumerConfig(srv, "m1", got.handle))
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	srv.Do("XGROUP", "SETID", key, "g", ids[9].Entry())
 	wait.For(t, "the rest is delivered again", func() bool { return len(got.ids()) == 90 })
 	ids = append(ids, appendN(t, log, 5)...)
 	wait.For(t, "and what is new", func() bool { return len(got.ids()) == 95 })
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	want := slices.Concat(ids[:50], ids[10:50], ids[50:])
 	if !slices.Equal(got.ids(), want) {
 		t.Errorf("delivered %v", got.ids())
@@ -76,19 +76,19 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 						t.Fatal(err)
 					}
 					if n, want := srv.Do("XLEN", key), fmt.Sprintf(":%d", retention.Last); n != want {
-						t.Fatalf("%s entries are live, want %s", n, want)
+						t.Fatalf("%s entries are in Redis, want %s", n, want)
 					}
 					stop(t, rt)
 					reload(srv)
 				}
-				_, log := oneStream(t, srv, declared)
+				_, log := startWithStream(t, srv, declared)
 				records := collect(t, log, evtlog.Window{})
 				if len(records) != len(ids) {
 					t.Errorf("%d records are readable of %d", len(records), len(ids))
 				}
 				l := newRecorder()
-				member(t, srv, "late", store, time.Hour, l, func(evtlog.Delivery) {})
-				finished(t, srv, "late")
+				startRecordedConsumer(t, srv, "late", store, time.Hour, l, func(evtlog.Delivery) {})
+				waitUntilCaughtUp(t, srv, "late")
 				l.check(t, ids)
 			})
 		}

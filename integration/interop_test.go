@@ -34,13 +34,13 @@ import (
 
 // recorder counts how often evtlog consumers and foreign consumers handled each entry.
 type recorder struct {
-	mu   sync.Mutex
-	ours map[string]int // by entry id
-	them map[string]int
-	lost []notice.Lost
+	mu     sync.Mutex
+	ours   map[string]int // by entry ID
+	theirs map[string]int
+	lost   []notice.Lost
 }
 
-func newRecorder() *recorder { return &recorder{ours: map[string]int{}, them: map[string]int{}} }
+func newRecorder() *recorder { return &recorder{ours: map[string]int{}, theirs: map[string]int{}} }
 
 func (l *recorder) note(book map[string]int, entry string) {
 	l.mu.Lock()
@@ -56,14 +56,14 @@ func (l *recorder) observe(e notice.Notice) {
 	}
 }
 
-// check fails the test if one of the ids was not handled, or a loss was reported.
+// check fails the test if one of the IDs was not handled, or a loss was reported.
 func (l *recorder) check(t *testing.T, ids []evtid.ID) {
 	t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	twice, missing := 0, 0
 	for _, id := range ids {
-		switch l.ours[id.Entry()] + l.them[id.Entry()] {
+		switch l.ours[id.Entry()] + l.theirs[id.Entry()] {
 		case 0:
 			missing++
 		case 1:
@@ -74,14 +74,14 @@ func (l *recorder) check(t *testing.T, ids []evtid.ID) {
 	if missing > 0 || len(l.lost) > 0 {
 		t.Errorf("%d of %d entries were not handled; reported as lost: %+v", missing, len(ids), l.lost)
 	}
-	t.Logf("of %d entries ours handled %d, theirs %d, %d were handled more than once", len(ids), len(l.ours), len(l.them), twice)
+	t.Logf("of %d entries ours handled %d, theirs %d, %d were handled more than once", len(ids), len(l.ours), len(l.theirs), twice)
 }
 
 // startForeignConsumer runs a foreignConsumer on q/s until stop is called.
-func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle time.Duration, handle func(foreignEntry)) (stop func()) {
+func startForeignConsumer(t *testing.T, srv *redistest.Server, group, name string, minIdle time.Duration, handle func(foreignEntry)) (stop func()) {
 	t.Helper()
-	m := &foreignMember{
-		plain: dialPlain(t, srv.Addr), key: key, group: group, name: name, start: "0",
+	m := &foreignConsumer{
+		rawClient: dialRawClient(t, srv.Addr), key: key, group: group, name: name, start: "0",
 		beatMS: 200, minIdleMS: int(minIdle.Milliseconds()), count: 100, handle: handle,
 	}
 	if err := m.begin(); err != nil {
@@ -96,8 +96,8 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 				return
 			default:
 			}
-			if err := m.beat(); err != nil && !errors.Is(err, net.ErrClosed) {
-				t.Errorf("foreign member %s: %v", name, err)
+			if err := m.poll(); err != nil && !errors.Is(err, net.ErrClosed) {
+				t.Errorf("foreign consumer %s: %v", name, err)
 				return
 			}
 		}
@@ -109,15 +109,15 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 }
 
 // startTrimmedStream opens q/s with an archive and a retention of hot records.
-func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
+func startTrimmedStream(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
 	t.Helper()
 	store := openArchiveFile(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: store})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: store})
 	return log, store
 }
 
 // archiveRepeatedly calls ArchiveAndTrim at the given interval until stop is called.
-func sweeping(t *testing.T, log *runtime.Stream, every time.Duration) (stop func()) {
+func archiveRepeatedly(t *testing.T, log *runtime.Stream, every time.Duration) (stop func()) {
 	t.Helper()
 	var wg sync.WaitGroup
 	ending := make(chan struct{})
@@ -129,7 +129,7 @@ func sweeping(t *testing.T, log *runtime.Stream, every time.Duration) (stop func
 			case <-time.After(every):
 			}
 			if err := log.ArchiveAndTrim(context.WithoutCancel(t.Context())); err != nil {
-				t.Errorf("sweep: %v", err)
+				t.Errorf("ArchiveAndTrim: %v", err)
 			}
 		}
 	})
@@ -158,7 +158,7 @@ func appendSlowly(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 
 // startRecordedConsumer starts an evtlog consumer that reports its deliveries and losses to l. arch
 // may be nil.
-func member(t *testing.T, srv *redistest.Server, group string, arch archive.Archive, minIdle time.Duration, l *recorder, handle func(d evtlog.Delivery)) {
+func startRecordedConsumer(t *testing.T, srv *redistest.Server, group string, arch archive.Archive, minIdle time.Duration, l *recorder, handle func(d evtlog.Delivery)) {
 	t.Helper()
 	cfg := consumerConfig(srv, "ours", func(_ context.Context, d evtlog.Delivery) error {
 		handle(d)
@@ -174,9 +174,9 @@ func member(t *testing.T, srv *redistest.Server, group string, arch archive.Arch
 }
 
 // waitUntilCaughtUp waits until the group has acknowledged every record of the stream.
-func finished(t *testing.T, srv *redistest.Server, group string) {
+func waitUntilCaughtUp(t *testing.T, srv *redistest.Server, group string) {
 	t.Helper()
-	log := client(t, srv)
+	log := openRedisLog(t, srv)
 	wait.For(t, "group "+group+" has finished the stream", func() bool {
 		done, err := fixture.CaughtUp(testContext(t), log, group)
 		if err != nil {
@@ -192,16 +192,16 @@ func finished(t *testing.T, srv *redistest.Server, group string) {
 // An evtlog consumer and a foreign consumer share a group while the stream is continuously trimmed.
 // The foreign consumer once takes longer than MinIdle, and a third consumer disconnects with
 // pending entries. Every record must still be handled.
-func TestForeignMemberSharesAGroup(t *testing.T) {
+func TestForeignConsumerSharesAGroup(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	const minIdle = 400 * time.Millisecond
 	srv := redistest.Start(t)
 	rnd := random(t)
-	log, store := hardTrimmed(t, srv, 50)
+	log, store := startTrimmedStream(t, srv, 50)
 	l := newRecorder()
 
-	gone := dialPlain(t, srv.Addr)
+	gone := dialRawClient(t, srv.Addr)
 	first := appendN(t, log, 20)
 	gone.must(t, "XGROUP", "CREATE", key, "g", "0")
 	if got := ofOneStream(gone.must(t, "XREADGROUP", "GROUP", "g", "gone", "COUNT", "7", "STREAMS", key, ">")); len(got) != 7 {
@@ -211,22 +211,22 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 
 	slow := rnd.IntN(50) + 20
 	handled := 0
-	stop := foreign(t, srv, "g", "theirs", minIdle, func(e foreignEntry) {
+	stop := startForeignConsumer(t, srv, "g", "theirs", minIdle, func(e foreignEntry) {
 		pause := time.Duration(handled%3) * time.Millisecond
 		handled++
 		if handled == slow {
 			pause = 2 * minIdle
 		}
 		wait.Pace(pause)
-		l.note(l.them, e.id)
+		l.note(l.theirs, e.id)
 	})
 	defer stop()
-	member(t, srv, "g", store, minIdle, l, func(evtlog.Delivery) { wait.Pace(time.Millisecond) })
+	startRecordedConsumer(t, srv, "g", store, minIdle, l, func(evtlog.Delivery) { wait.Pace(time.Millisecond) })
 
-	rest := sweeping(t, log, 10*time.Millisecond)
+	rest := archiveRepeatedly(t, log, 10*time.Millisecond)
 	defer rest()
 	ids := append(first, appendSlowly(t, log, 2000)...)
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	rest()
 	stop()
 	l.check(t, ids)
@@ -241,16 +241,16 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 // A foreign consumer must claim the entries of a crashed evtlog consumer, but not an entry that a
 // running evtlog consumer is handling. It claims only entries whose idle time the test has set to
 // an hour, so that a slow machine cannot cause a takeover.
-func TestForeignMemberTakesOverFromOurs(t *testing.T) {
+func TestForeignConsumerClaimsOnlyAbandonedEntries(t *testing.T) {
 	t.Parallel()
 	const minIdle = 300 * time.Millisecond
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
 	l := newRecorder()
 
 	// The first evtlog consumer crashes with three pending entries.
-	redis := client(t, srv)
+	redis := openRedisLog(t, srv)
 	if _, err := redis.Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
@@ -301,25 +301,25 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	for _, id := range ids[:3] {
 		age("dies", id)
 	}
-	stop := foreign(t, srv, "g", "theirs", time.Hour, func(e foreignEntry) { l.note(l.them, e.id) })
+	stop := startForeignConsumer(t, srv, "g", "theirs", time.Hour, func(e foreignEntry) { l.note(l.theirs, e.id) })
 	defer stop()
 	wait.For(t, "theirs has taken over what the dead one had", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return l.them[ids[0].Entry()] == 1 && l.them[ids[1].Entry()] == 1 && l.them[ids[2].Entry()] == 1
+		return l.theirs[ids[0].Entry()] == 1 && l.theirs[ids[1].Entry()] == 1 && l.theirs[ids[2].Entry()] == 1
 	})
 	finish()
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	stop()
 	l.check(t, ids)
-	if l.them[ids[3].Entry()] != 0 || l.ours[ids[3].Entry()] != 1 {
-		t.Errorf("the entry that ours worked on was handled %d times by ours and %d times by theirs", l.ours[ids[3].Entry()], l.them[ids[3].Entry()])
+	if l.theirs[ids[3].Entry()] != 0 || l.ours[ids[3].Entry()] != 1 {
+		t.Errorf("the entry that ours worked on was handled %d times by ours and %d times by theirs", l.ours[ids[3].Entry()], l.theirs[ids[3].Entry()])
 	}
 }
 
 // startObservedStream is like startTrimmedStream, but also returns a function that lists the
 // runtime's notices.
-func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []notice.Notice) {
+func startObservedStream(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []notice.Notice) {
 	t.Helper()
 	var mu sync.Mutex
 	var events []notice.Notice
@@ -341,22 +341,22 @@ func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream
 
 // A group with only foreign consumers behaves as in EchoMQ, and skips records that are trimmed
 // before it reads them. evtlog reports each skipped range once.
-func TestForeignGroupThatIsLate(t *testing.T) {
+func TestLaggingForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	log, events := withEvents(t, srv, 20)
-	dialPlain(t, srv.Addr).must(t, "XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
+	log, events := startObservedStream(t, srv, 20)
+	dialRawClient(t, srv.Addr).must(t, "XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
 	ids := appendN(t, log, 300)
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	l := newRecorder()
-	stop := foreign(t, srv, "late", "theirs", time.Second, func(e foreignEntry) { l.note(l.them, e.id) })
+	stop := startForeignConsumer(t, srv, "late", "theirs", time.Second, func(e foreignEntry) { l.note(l.theirs, e.id) })
 	defer stop()
-	wait.For(t, "theirs has handled what is live", func() bool {
+	wait.For(t, "theirs has handled what is in Redis", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.them) == 20
+		return len(l.theirs) == 20
 	})
 	last := evtid.ID{}
 	for _, e := range events() {
@@ -374,15 +374,15 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 
 // A foreign consumer gives up on an entry with XNACK FATAL, which sets the maximum delivery count.
 // On servers without XNACK, the test sets that count with XCLAIM.
-func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
+func TestFatalEntryBecomesADeadLetter(t *testing.T) {
 	t.Parallel()
 	redistest.Needs(t, redistest.Administration)
 	for name, keep := range map[string]int64{"live": 3, "trimmed": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv, ctx := redistest.Start(t), testContext(t)
-			rt, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: keep, Exact: true}})
-			if _, err := client(t, srv).Group("g").Create(ctx, redislog.Oldest()); err != nil {
+			rt, log := startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: keep, Exact: true}})
+			if _, err := openRedisLog(t, srv).Group("g").Create(ctx, redislog.Oldest()); err != nil {
 				t.Fatal(err)
 			}
 			fatal := appendN(t, log, 1)[0]
@@ -416,34 +416,34 @@ func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 // Another client writes entries in EchoMQ's format and in irregular forms: with a missing, wrong or
 // misplaced "id" field, with binary values, and with the lowest and highest sequence numbers.
 // evtlog must archive, trim, deliver and read back all of them unchanged.
-func TestForeignWriter(t *testing.T) {
+func TestForeignEntriesAreReadBackUnchanged(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
 	binary := ops["append_id, binary-unsafe bytes"].Commands[0][5:]
-	log, store := hardTrimmed(t, srv, 30)
-	writer := dialPlain(t, srv.Addr)
+	log, store := startTrimmedStream(t, srv, 30)
+	writer := dialRawClient(t, srv.Addr)
 	l, theirs := newRecorder(), newRecorder()
 	var mu sync.Mutex
 	delivered := map[evtid.ID]evtlog.Record{}
-	member(t, srv, "g", store, time.Hour, l, func(d evtlog.Delivery) {
+	startRecordedConsumer(t, srv, "g", store, time.Hour, l, func(d evtlog.Delivery) {
 		mu.Lock()
 		defer mu.Unlock()
 		delivered[d.ID] = d.Record
 	})
-	stop := foreign(t, srv, "f", "theirs", time.Second, func(e foreignEntry) { theirs.note(theirs.them, e.id) })
+	stop := startForeignConsumer(t, srv, "f", "theirs", time.Second, func(e foreignEntry) { theirs.note(theirs.theirs, e.id) })
 	defer stop()
 
 	base := time.Now().Add(-time.Minute).UnixMilli()
 	var ids []evtid.ID
-	want := map[evtid.ID]written{}
+	want := map[evtid.ID]expectedRecord{}
 	for n := range 300 {
 		low := []int64{0, 1 << 12, 4194303}[n%3]
 		id, err := evtid.ParseEntry(fmt.Sprintf("%d-%d", base+int64(n), low))
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := written{unbranded: true}
+		w := expectedRecord{unbranded: true}
 		switch n % 6 {
 		case 0: // EchoMQ's format
 			w.fields, w.unbranded = []string{"n", fmt.Sprint(n)}, false
@@ -465,18 +465,18 @@ func TestForeignWriter(t *testing.T) {
 		writer.must(t, slices.Concat([]string{"XADD", key, id.Entry()}, stored)...)
 		ids, want[id] = append(ids, id), w
 	}
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	l.check(t, ids)
 	checkForeign(t, want, collect(t, log, evtlog.Window{}), "read back")
 	mu.Lock()
 	checkForeign(t, want, slices.Collect(maps.Values(delivered)), "delivered")
 	mu.Unlock()
 	if w := srv.Do("GET", key+":archived"); w != ids[299].String() || srv.Do("XLEN", key) != ":30" {
-		t.Errorf("the watermark is %s, %s are live", w, srv.Do("XLEN", key))
+		t.Errorf("the watermark is %s, %s are in Redis", w, srv.Do("XLEN", key))
 	}
 	stop()
 
@@ -489,12 +489,12 @@ func TestForeignWriter(t *testing.T) {
 
 // expectedRecord is the result of reading a foreign entry. It contains all fields except a leading
 // "id" field that matches the entry ID.
-type written struct {
+type expectedRecord struct {
 	fields    []string
 	unbranded bool
 }
 
-func checkForeign(t *testing.T, want map[evtid.ID]written, got []evtlog.Record, where string) {
+func checkForeign(t *testing.T, want map[evtid.ID]expectedRecord, got []evtlog.Record, where string) {
 	t.Helper()
 	if len(got) != len(want) {
 		t.Errorf("%s: %d records, want %d", where, len(got), len(want))
@@ -512,17 +512,17 @@ func checkForeign(t *testing.T, want map[evtid.ID]written, got []evtlog.Record, 
 
 // Another client can choose an entry ID that has no corresponding record ID. Such an entry is
 // reported with its fields, and blocks neither archiving nor trimming.
-func TestForeignPositionIsPassedOver(t *testing.T) {
+func TestEntryWithUnsupportedIDIsReportedAndSkipped(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	dialPlain(t, srv.Addr).must(t, "XADD", key, "5-5", "k", "v")
-	log, events := withEvents(t, srv, 10)
+	dialRawClient(t, srv.Addr).must(t, "XADD", key, "5-5", "k", "v")
+	log, events := startObservedStream(t, srv, 10)
 	ids := appendN(t, log, 50)
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Error(err)
 	}
 	if got := collect(t, log, evtlog.Window{}); len(got) != len(ids) || srv.Do("XLEN", key) != ":10" {
-		t.Errorf("%d records can be read, %s are live", len(got), srv.Do("XLEN", key))
+		t.Errorf("%d records can be read, %s are in Redis", len(got), srv.Do("XLEN", key))
 	}
 	reported := 0
 	for _, e := range events() {
@@ -537,12 +537,12 @@ func TestForeignPositionIsPassedOver(t *testing.T) {
 
 // Another client reads the watermark that evtlog publishes in Redis. At all times, the records up
 // to that watermark must be archived, and no record above it may be trimmed.
-func TestForeignReaderOfTheWatermark(t *testing.T) {
+func TestForeignReaderCanRelyOnPublishedWatermark(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
-	log, store := hardTrimmed(t, srv, 20)
-	foreignReader := dialPlain(t, srv.Addr)
+	log, store := startTrimmedStream(t, srv, 20)
+	foreignReader := dialRawClient(t, srv.Addr)
 	watermark := func() evtid.ID {
 		text, _ := foreignReader.must(t, "GET", key+":archived").(string)
 		if text == "" {
@@ -550,11 +550,11 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 		}
 		id, err := evtid.Parse(text)
 		if err != nil {
-			t.Fatalf("the watermark %q is no id: %v", text, err)
+			t.Fatalf("the watermark %q is no ID: %v", text, err)
 		}
 		return id
 	}
-	rest := sweeping(t, log, 10*time.Millisecond)
+	rest := archiveRepeatedly(t, log, 10*time.Millisecond)
 	defer rest()
 	var appended []evtid.ID
 	var states atomic.Int64
@@ -627,13 +627,13 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 
 // evtlog must publish announcements in EchoMQ's exact format, and parse those that EchoMQ
 // publishes.
-func TestAnnouncementsBothWays(t *testing.T) {
+func TestAnnouncementsAreCompatibleWithEchoMQ(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
-	rt, log := oneStream(t, srv, runtime.StreamConfig{})
+	rt, log := startWithStream(t, srv, runtime.StreamConfig{})
 	channel := "emq:{" + queue + "}:events"
-	subscriber := dialPlain(t, srv.Addr)
+	subscriber := dialRawClient(t, srv.Addr)
 	subscriber.must(t, "SUBSCRIBE", channel)
 	received := func() string {
 		_ = subscriber.conn.SetReadDeadline(time.Now().Add(10 * time.Second))
@@ -689,7 +689,7 @@ func TestAnnouncementsBothWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	publisher := dialPlain(t, srv.Addr)
+	publisher := dialRawClient(t, srv.Addr)
 	for _, v := range vectors.Encode {
 		publisher.must(t, "PUBLISH", channel, decoded(t, v.Payload))
 	}
@@ -711,14 +711,14 @@ func TestAnnouncementsBothWays(t *testing.T) {
 
 // evtlog must accept EchoMQ's format version key, write the same value on an empty server, and
 // reject a different version.
-func TestFenceIsShared(t *testing.T) {
+func TestFormatVersionIsSharedWithEchoMQ(t *testing.T) {
 	t.Parallel()
 	_, fence := golden(t)
 	srv := redistest.Start(t)
 	srv.Do("SET", fence[0], fence[1], "NX")
-	oneStream(t, srv, runtime.StreamConfig{})
+	startWithStream(t, srv, runtime.StreamConfig{})
 	fresh := redistest.Start(t)
-	oneStream(t, fresh, runtime.StreamConfig{})
+	startWithStream(t, fresh, runtime.StreamConfig{})
 	if got := fresh.Do("GET", fence[0]); got != fence[1] {
 		t.Errorf("the fence is %q, the reference looks for %q", got, fence[1])
 	}
@@ -728,10 +728,10 @@ func TestFenceIsShared(t *testing.T) {
 	}
 }
 
-func TestOurGroupIsOrdinary(t *testing.T) {
+func TestForeignConsumerResumesEvtlogGroup(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 10)
 	l := newRecorder()
 	cfg := consumerConfig(srv, "ours", func(_ context.Context, d evtlog.Delivery) error {
@@ -739,15 +739,15 @@ func TestOurGroupIsOrdinary(t *testing.T) {
 		return nil
 	})
 	rt := start(t, cfg)
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	stop(t, rt)
 	ids = append(ids, appendN(t, log, 10)...)
-	end := foreign(t, srv, "g", "theirs", time.Second, func(e foreignEntry) { l.note(l.them, e.id) })
+	end := startForeignConsumer(t, srv, "g", "theirs", time.Second, func(e foreignEntry) { l.note(l.theirs, e.id) })
 	defer end()
-	finished(t, srv, "g")
+	waitUntilCaughtUp(t, srv, "g")
 	end()
 	l.check(t, ids)
-	if len(l.ours) != 10 || len(l.them) != 10 {
-		t.Errorf("ours handled %d, theirs %d", len(l.ours), len(l.them))
+	if len(l.ours) != 10 || len(l.theirs) != 10 {
+		t.Errorf("ours handled %d, theirs %d", len(l.ours), len(l.theirs))
 	}
 }

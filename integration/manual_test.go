@@ -19,7 +19,7 @@ import (
 var goCode = regexp.MustCompile("(?s)```go\n(.*?)\n```")
 
 // fragmentPrelude declares the imports, types and variables that the documented fragments assume.
-const surroundings = `package main
+const fragmentPrelude = `package main
 
 import (
 	"context"
@@ -75,7 +75,7 @@ func main() {}
 func TestDocumentedCode(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
-	program := surroundings
+	program := fragmentPrelude
 	for _, fragment := range slices.Concat([]string{loadReadme(t).consumer}, fragmentsOfManual(t), fragmentsOfTour(t)) {
 		program += "\nfunc _(ctx context.Context, t *testing.T, rt *runtime.Runtime, orders *runtime.Stream, mail evtlog.Handler, id evtlog.ID) {{\n" + statements(fragment) + "\n}}\n"
 	}

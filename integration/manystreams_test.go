@@ -18,7 +18,7 @@ import (
 )
 
 // crowdedRuntime has opened so many streams that the actors of any further stream start asleep.
-type crowd struct {
+type crowdedRuntime struct {
 	t     *testing.T
 	srv   *redistest.Server
 	store archive.Archive
@@ -27,8 +27,8 @@ type crowd struct {
 	lost atomic.Bool
 }
 
-func newCrowd(t *testing.T) *crowd {
-	c := &crowd{t: t, srv: redistest.Start(t), store: archivetest.NewMemory()}
+func newCrowdedRuntime(t *testing.T) *crowdedRuntime {
+	c := &crowdedRuntime{t: t, srv: redistest.Start(t), store: archivetest.NewMemory()}
 	p := fixture.Process{Redis: runtime.Redis{URL: c.srv.URL()}, Observer: func(n notice.Notice) {
 		if lost, ok := n.(notice.Lost); ok && lost.Stream == "q/removed" {
 			c.lost.Store(true)
@@ -41,7 +41,7 @@ func newCrowd(t *testing.T) *crowd {
 	return c
 }
 
-func (c *crowd) open(name evtlog.StreamName) *runtime.Stream {
+func (c *crowdedRuntime) open(name evtlog.StreamName) *runtime.Stream {
 	c.t.Helper()
 	s, err := c.rt.Open(wait.Context(c.t), runtime.StreamConfig{Name: name, Archive: c.store, Retention: evtlog.KeepLast(1)})
 	if err != nil {
@@ -50,7 +50,7 @@ func (c *crowd) open(name evtlog.StreamName) *runtime.Stream {
 	return s
 }
 
-func (c *crowd) awaitArchived(name evtlog.StreamName, records int) {
+func (c *crowdedRuntime) awaitArchived(name evtlog.StreamName, records int) {
 	c.t.Helper()
 	wait.For(c.t, strconv.Itoa(records)+" archived records of "+string(name), func() bool {
 		n := 0
@@ -67,7 +67,7 @@ func (c *crowd) awaitArchived(name evtlog.StreamName, records int) {
 func TestStreamsThatAreIdleFromTheStartMissNothing(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
-	c, ctx := newCrowd(t), wait.Context(t)
+	c, ctx := newCrowdedRuntime(t), wait.Context(t)
 	const own, foreign, old, removed evtlog.StreamName = "q/own", "q/foreign", "q/old", "q/removed"
 	c.srv.Do("XADD", old.Key(), "*", "n", "1")
 	for _, name := range []evtlog.StreamName{own, foreign, old, removed} {

@@ -314,7 +314,7 @@ func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	var recovered atomic.Bool
-	r := startSmallRuntime(t, troubledArchive{openArchiveFile(t), func() error {
+	r := startSmallRuntime(t, hookedArchive{openArchiveFile(t), func() error {
 		if recovered.Load() {
 			return nil
 		}

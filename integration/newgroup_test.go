@@ -36,7 +36,7 @@ func (r *reports[E]) all() []E {
 	return slices.Clone(r.list)
 }
 
-// startConsumer starts a runtime without an archive that has one member of the group g.
+// startConsumer starts a runtime without an archive that has one consumer of the group g.
 func startConsumer(t *testing.T, srv *redistest.Server, c fixture.Consumer, observer notice.Observer) *runtime.Runtime {
 	t.Helper()
 	c.Stream, c.Group = streamName, "g"
@@ -46,7 +46,7 @@ func startConsumer(t *testing.T, srv *redistest.Server, c fixture.Consumer, obse
 	return start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Consumers: []fixture.Consumer{c}, Observer: observer})
 }
 
-// appendAndArchive appends n records, archives and trims, and returns their ids.
+// appendAndArchive appends n records, archives and trims, and returns their IDs.
 func appendAndArchive(t *testing.T, log *runtime.Stream, n int, value string) (ids []evtid.ID) {
 	t.Helper()
 	for range n {
@@ -71,7 +71,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	}
 	join()             // the log is empty
 	srv.Do("FLUSHALL") // removes the group before an archive stores its position
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t)})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t)})
 	ids := appendAndArchive(t, log, 20, "x")
 	srv.Do("FLUSHALL")
 	appendAndArchive(t, log, 0, "")
@@ -86,12 +86,12 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store})
 	old := appendAndArchive(t, log, 5, "old")
 	stop(t, writer)
 	srv.Do("FLUSHALL")
 
-	reader, log := oneStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
+	reader, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
 	consume := func(log *runtime.Stream, group string) <-chan evtid.ID {
 		got := make(chan evtid.ID, 100)
 		handler := func(_ context.Context, d evtlog.Delivery) error { got <- d.ID; return nil }
@@ -105,7 +105,7 @@ func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	stop(t, reader)
 	// A consumer that survives the loss recreates its group, or moves the group back if a new
 	// consumer has already created it. Simulate both cases.
-	redis := client(t, srv)
+	redis := openRedisLog(t, srv)
 	if _, err := redis.Group("recreated").Create(t.Context(), redislog.AfterID(old[1], old[1])); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, log = oneStream(t, srv, runtime.StreamConfig{Archive: store})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Archive: store})
 	next := appendAndArchive(t, log, 1, "new")[0]
 	for group, want := range map[string]evtid.ID{"new": next, "recreated": old[2], "movedback": old[2]} {
 		if got := wait.Receive(t, "the first record", consume(log, group)); got != want {

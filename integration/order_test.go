@@ -9,9 +9,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestOrderTheorem(t *testing.T) { checkOrder(t, 20_000) }
+func TestConcurrentAppendsAreStoredInIDOrder(t *testing.T) { checkOrder(t, 20_000) }
 
-func TestLongOrderTheorem(t *testing.T) {
+func TestLongConcurrentAppendsAreStoredInIDOrder(t *testing.T) {
 	long.Test(t)
 	checkOrder(t, 200_000)
 }
@@ -22,7 +22,7 @@ func checkOrder(t *testing.T, n int) {
 	t.Parallel()
 	callers, each := 64, n/64
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	got := newReceipts()
 	appendLoop(testContext(t), t, log, callers, each, got, nil)
 	if got.len() != callers*each {

@@ -48,7 +48,7 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 		cfg.Archive = store
 	}
 	o.endArchiver = archiveOldRecords(t, o.srv, store)
-	o.rt, o.stream = oneStream(t, o.srv, cfg)
+	o.rt, o.stream = startWithStream(t, o.srv, cfg)
 	t.Cleanup(o.endArchiver) // before the runtime stops
 	for n := 1; n <= overloadRecords; n++ {
 		if n == overloadRecords/2+2 { // let the runtime learn the memory limit before appending more
@@ -182,12 +182,12 @@ func TestLongAppendsContinueOnceTheArchiverHasEnded(t *testing.T) {
 }
 
 // hookedArchive runs the function before ahead of each append, and fails the append with its error.
-type troubledArchive struct {
+type hookedArchive struct {
 	archive.Archive
 	before func() error
 }
 
-func (a troubledArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (a hookedArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	if err := a.before(); err != nil {
 		return evtid.ID{}, err
 	}
@@ -198,12 +198,12 @@ func TestLongAppendsThatOutrunTheArchiveDoNotFillRedis(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	const callers, each = 4, 150 // 300 MB
-	slow := troubledArchive{openArchiveFile(t), func() error {
+	slow := hookedArchive{openArchiveFile(t), func() error {
 		wait.Pace(20 * time.Millisecond)
 		return nil
 	}}
 	srv := redistest.Start(t, "--maxmemory", "160mb")
-	_, stream := oneStream(t, srv, runtime.StreamConfig{Name: streamName, Archive: slow, Retention: evtlog.KeepLast(4)})
+	_, stream := startWithStream(t, srv, runtime.StreamConfig{Name: streamName, Archive: slow, Retention: evtlog.KeepLast(4)})
 	var appends sync.WaitGroup
 	for range callers {
 		appends.Go(func() {
@@ -229,7 +229,7 @@ func TestLongAppendsThatOutrunTheArchiveDoNotFillRedis(t *testing.T) {
 	}
 }
 
-func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
+func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, serve := range map[string]func(*testing.T) (url string){
 		"redis": func(t *testing.T) string { return smallServer(t).URL() },
@@ -246,7 +246,7 @@ func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var back atomic.Bool
-			away := troubledArchive{openArchiveFile(t), func() error {
+			away := hookedArchive{openArchiveFile(t), func() error {
 				if back.Load() {
 					return nil
 				}

@@ -69,7 +69,7 @@ func startFullRuntime(t *testing.T) *fullRuntime {
 }
 
 // expectWorking appends a record, and waits until it is handled, followed and archived.
-func (f *fullRuntime) works(t *testing.T) {
+func (f *fullRuntime) expectWorking(t *testing.T) {
 	t.Helper()
 	id := appendN(t, f.Stream(streamName), 1)[0]
 	wait.For(t, "the record is handled, followed and archived, and all components are ready", func() bool {
@@ -131,13 +131,13 @@ func TestComponentsRecoverFromEveryRejection(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			f := startFullRuntime(t)
-			f.works(t)
+			f.expectWorking(t)
 			c.begin(f)
 			for part := range strings.FieldsSeq(c.degraded) {
 				f.awaitDegraded(t, part, c.reason)
 			}
 			c.end(f)
-			f.works(t)
+			f.expectWorking(t)
 		})
 	}
 }
@@ -184,31 +184,31 @@ func TestSubscriberLearnsOfARejectedLogin(t *testing.T) {
 		t.Errorf("the last error is %v", err)
 	}
 	onServer("ACL SETUSER app on")(f)
-	f.works(t)
+	f.expectWorking(t)
 }
 
 func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	first, log := oneStream(t, srv, runtime.StreamConfig{})
+	first, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 50)
 	stop(t, first)
 	srv.Do("DEL", "{emq}:version", "{emq}:writers")
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
 
 	handled := newRecorder()
-	member(t, srv, "new", nil, time.Hour, handled, func(evtlog.Delivery) {})
-	finished(t, srv, "new")
+	startRecordedConsumer(t, srv, "new", nil, time.Hour, handled, func(evtlog.Delivery) {})
+	waitUntilCaughtUp(t, srv, "new")
 	handled.check(t, ids)
-	if err := client(t, srv).Group("new").SetPaused(t.Context(), true); err != nil {
+	if err := openRedisLog(t, srv).Group("new").SetPaused(t.Context(), true); err != nil {
 		t.Errorf("pause: %v", err)
 	}
 
-	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openArchiveFile(t)})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openArchiveFile(t)})
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if live, all := srv.Do("XLEN", key), len(collect(t, log, evtlog.Window{})); live != ":10" || all != len(ids) {
-		t.Errorf("%s records are live and %d readable, want 10 and %d", live, all, len(ids))
+		t.Errorf("%s records are in Redis and %d readable, want 10 and %d", live, all, len(ids))
 	}
 }

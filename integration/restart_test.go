@@ -18,11 +18,11 @@ import (
 // This test kills Redis three times while 16 goroutines append and the archiver runs. Redis syncs
 // every write, so each acknowledged record must be readable afterwards, and Resolve must decide
 // each uncertain append.
-func TestServerRestartUnderLoad(t *testing.T) {
+func TestRedisRestartUnderLoadLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	store := openArchiveFile(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{
+	_, log := startWithStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(500), Durability: runtime.Batch(100), Archive: store,
 	})
 	ctx, done := context.WithCancel(testContext(t))
@@ -67,10 +67,10 @@ func TestServerRestartUnderLoad(t *testing.T) {
 
 // Appends time out after 30 ms while Redis is repeatedly killed and frozen. Resolve must then
 // decide each uncertain append correctly: a record is readable if and only if Resolve returns nil.
-func TestUncertainAppendsAreSettled(t *testing.T) {
+func TestResolveDecidesUncertainAppends(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	ctx, done := context.WithCancel(testContext(t))
 	got := newReceipts()
 	var mu sync.Mutex

@@ -23,7 +23,7 @@ import (
 )
 
 // loadHistory collects the append results, deliveries and loss reports of one stream.
-type failovers struct {
+type loadHistory struct {
 	mu       sync.Mutex
 	acked    map[evtid.ID]string
 	handled  map[evtid.ID]int
@@ -33,9 +33,9 @@ type failovers struct {
 
 // startLoad appends from eight goroutines until the returned function is called, and consumes the
 // stream. The append timeout is long enough to outlast a failover.
-func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failovers, *runtime.Stream, func()) {
+func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*loadHistory, *runtime.Stream, func()) {
 	t.Helper()
-	l := &failovers{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
+	l := &loadHistory{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: url, CommandTimeout: 2 * time.Second},
 		Streams: []runtime.StreamConfig{{Name: streamName}},
@@ -77,7 +77,7 @@ func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failove
 	})
 }
 
-func (l *failovers) append(ctx context.Context, log *runtime.Stream, value string) {
+func (l *loadHistory) append(ctx context.Context, log *runtime.Stream, value string) {
 	ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
 	defer cancel()
 	write := log.Append
@@ -97,14 +97,14 @@ func (l *failovers) append(ctx context.Context, log *runtime.Stream, value strin
 	l.acked[id] = value
 }
 
-func (l *failovers) count() int {
+func (l *loadHistory) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.acked)
 }
 
 // waitForProgress waits until more than 100 further appends are acknowledged.
-func (l *failovers) flowing(t *testing.T, after string) {
+func (l *loadHistory) waitForProgress(t *testing.T, after string) {
 	t.Helper()
 	before := l.count()
 	wait.For(t, "appends succeed after "+after, func() bool { return l.count() > before+100 })
@@ -113,7 +113,7 @@ func (l *failovers) flowing(t *testing.T, after string) {
 // verify checks that every acknowledged record was either stored once and handled, or reported as
 // lost. Losses are possible because Redis replicates asynchronously. Stop the load before calling
 // verify.
-func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
+func (l *loadHistory) verify(t *testing.T, log *runtime.Stream) {
 	t.Helper()
 	found, values := map[evtid.ID]string{}, map[string]int{}
 	for _, r := range collect(t, log, evtlog.Window{}) {
@@ -148,7 +148,7 @@ func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	t.Logf("%d acknowledged, %d lost and reported", len(l.acked), gone)
 }
 
-func (l *failovers) reported(id evtid.ID) bool {
+func (l *loadHistory) reported(id evtid.ID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, lost := range l.lost {
@@ -160,14 +160,14 @@ func (l *failovers) reported(id evtid.ID) bool {
 }
 
 // replicationOffset returns a field of INFO replication, or 0 if the field is missing.
-func replicated(s *redistest.Server, field string) int {
+func replicationOffset(s *redistest.Server, field string) int {
 	_, after, _ := strings.Cut(s.Do("INFO", "replication"), field+":")
 	digits, _, _ := strings.Cut(after, "\r")
 	n, _ := strconv.Atoi(digits)
 	return n
 }
 
-func TestCluster(t *testing.T) {
+func TestStreamSurvivesClusterSlotMoveAndFailovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, 3) // with two masters, the survivor would lack the majority to promote a replica
@@ -176,7 +176,7 @@ func TestCluster(t *testing.T) {
 	defer stopAdopted()
 	defer stopLoad()
 	slot := int(keyspace.Slot(key))
-	l.flowing(t, "the start")
+	l.waitForProgress(t, "the start")
 
 	owner, _ := c.Owner(t, slot)
 	target := c.Masters[0]
@@ -188,7 +188,7 @@ func TestCluster(t *testing.T) {
 			return strings.Contains(owner.Do("INFO", "errorstats"), "errorstat_ASK")
 		})
 	})
-	l.flowing(t, "the move of the slot")
+	l.waitForProgress(t, "the move of the slot")
 
 	// replaced waits until the slot has another master, which the old one has caught up with.
 	replaced := func(old *redistest.Server) {
@@ -200,48 +200,48 @@ func TestCluster(t *testing.T) {
 				return false
 			}
 			if written == 0 {
-				written = replicated(now, "master_repl_offset")
+				written = replicationOffset(now, "master_repl_offset")
 			}
-			return replicated(old, "slave_repl_offset") >= written
+			return replicationOffset(old, "slave_repl_offset") >= written
 		})
 	}
 	owner, replica := c.Owner(t, slot)
 	if reply := replica.Do("CLUSTER", "FAILOVER"); reply != "+OK" {
 		t.Fatal(reply)
 	}
-	l.flowing(t, "a planned failover")
+	l.waitForProgress(t, "a planned failover")
 	replaced(owner)
 
 	// Freeze the master until it has been replaced, and then let it resume.
 	c.SetNodeTimeout(time.Second)
 	owner, _ = c.Owner(t, slot)
 	owner.Pause()
-	l.flowing(t, "the master froze")
+	l.waitForProgress(t, "the master froze")
 	owner.Resume()
-	l.flowing(t, "the frozen master came back")
+	l.waitForProgress(t, "the frozen master came back")
 	replaced(owner)
 
 	owner, _ = c.Owner(t, slot)
 	owner.Kill()
-	l.flowing(t, "the master was killed")
-	adopted.flowing(t, "the master was killed")
+	l.waitForProgress(t, "the master was killed")
+	adopted.waitForProgress(t, "the master was killed")
 	stopAdopted()
-	adopted.judge(t, adoptedLog)
+	adopted.verify(t, adoptedLog)
 	stopLoad()
-	l.judge(t, log)
+	l.verify(t, log)
 }
 
 // The streams belong to two hash slots on different masters, and one slot then moves to the other
 // master. Each follower must receive every record of its stream once and in order.
-func TestClusterFollowers(t *testing.T) {
+func TestFollowersSurviveClusterSlotMove(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, 2)
 	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}, {Name: "a"}, {Name: "{b}:s"}}
 	slot := int(keyspace.Slot(streams[0].Name.Key()))
-	away, _ := c.Owner(t, slot)
+	source, _ := c.Owner(t, slot)
 	target, _ := c.Owner(t, int(keyspace.Slot(streams[1].Name.Key())))
-	if away == target {
+	if source == target {
 		t.Fatal("both queues are on one master")
 	}
 	rt, ctx := start(t, fixture.Process{Redis: runtime.Redis{URL: c.URL()}, Streams: streams}), testContext(t)
@@ -276,13 +276,13 @@ func TestClusterFollowers(t *testing.T) {
 	appendSome()
 }
 
-func TestSentinel(t *testing.T) {
+func TestStreamSurvivesSentinelFailovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	w := redistest.StartSentinels(t)
 	l, log, stopLoad := startLoad(t, w.URL(), streamName)
 	defer stopLoad()
-	l.flowing(t, "the start")
+	l.waitForProgress(t, "the start")
 	// replaced waits until the sentinels have another primary, which the old one follows.
 	replaced := func(old *redistest.Server) {
 		t.Helper()
@@ -302,23 +302,23 @@ func TestSentinel(t *testing.T) {
 		t.Fatal(reply)
 	}
 	replaced(old)
-	l.flowing(t, "a planned failover")
+	l.waitForProgress(t, "a planned failover")
 
 	old = w.Primary()
 	old.Pause()
-	l.flowing(t, "the primary froze")
+	l.waitForProgress(t, "the primary froze")
 	old.Resume()
-	l.flowing(t, "the frozen primary came back")
+	l.waitForProgress(t, "the frozen primary came back")
 	replaced(old)
 
 	old = w.Primary()
 	old.Kill()
-	l.flowing(t, "the primary was killed")
+	l.waitForProgress(t, "the primary was killed")
 	old.Restart() // as a primary, until the sentinels tell it otherwise
-	l.flowing(t, "the old primary came back")
+	l.waitForProgress(t, "the old primary came back")
 	replaced(old)
 	stopLoad()
-	l.judge(t, log)
+	l.verify(t, log)
 }
 
 func TestUnknownPrimaryIsRefused(t *testing.T) {

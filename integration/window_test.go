@@ -15,10 +15,10 @@ import (
 
 // This test reads time windows whose bounds fall on or next to records, several of which share a
 // millisecond. The results must not depend on which records are archived or trimmed.
-func TestWindowEdges(t *testing.T) {
+func TestTimeWindowBoundsHoldAcrossTiers(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	log := client(t, srv)
+	log := openRedisLog(t, srv)
 	store := openArchiveFile(t)
 	ctx := testContext(t)
 	base := time.Date(2026, 3, 1, 14, 30, 0, 0, time.UTC)

@@ -117,7 +117,7 @@ func (w *writerProgram) loop(caller string, size int) {
 // Four processes append to one stream while the test closes connections, drops replies and freezes
 // processes. No record may be rejected, lost or duplicated. Each caller's records must stay in
 // order, and no two processes may use the same node number in their IDs.
-func TestFourWriterProcesses(t *testing.T) {
+func TestConcurrentWriterProcessesSurviveFaults(t *testing.T) {
 	t.Parallel()
 	const processes = 4
 	limit, _ := soak(t, 3*time.Second)
@@ -166,7 +166,7 @@ func TestFourWriterProcesses(t *testing.T) {
 	}
 	_ = begin.Close()
 	for end := time.Now().Add(limit); time.Now().Before(end); {
-		disturb(random, proxies[random.IntN(processes)], programs[random.IntN(processes)])
+		injectRandomFault(random, proxies[random.IntN(processes)], programs[random.IntN(processes)])
 		wait.Pace(time.Duration(random.IntN(200)) * time.Millisecond)
 	}
 	for _, p := range proxies {
@@ -177,7 +177,7 @@ func TestFourWriterProcesses(t *testing.T) {
 }
 
 // injectRandomFault disrupts the connections of one writer, or briefly freezes its process.
-func disturb(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
+func injectRandomFault(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
 	switch random.IntN(6) {
 	case 0, 1:
 		proxy.CutAll()
@@ -198,7 +198,7 @@ func disturb(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
 // checkWriters compares the stream with what the writers have reported.
 func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 	t.Helper()
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	next := map[string]int{}
 	numbers := map[int]string{}
 	for _, report := range reports {
@@ -236,7 +236,7 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 
 // Two runtimes are replaced in turn while callers alternate between them, as behind a load
 // balancer.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartFailsNoAppend(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	launch := func() *instance {
@@ -282,7 +282,7 @@ func TestRollingRestart(t *testing.T) {
 	for i := range slots {
 		stop(t, slots[i].Load().rt)
 	}
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	got.check(t, collect(t, log, evtlog.Window{}), false)
 }
 

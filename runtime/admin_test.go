@@ -25,7 +25,7 @@ import (
 func appendMany(t *testing.T, s *Stream, n int) (ids []evtid.ID) {
 	t.Helper()
 	for range n {
-		ids = append(ids, appended(t, s))
+		ids = append(ids, appendOne(t, s))
 	}
 	return ids
 }
@@ -72,7 +72,7 @@ func forbidLosses(t *testing.T, rt *Runtime) {
 
 func TestTrimByLengthAndByAge(t *testing.T) {
 	t.Parallel()
-	srv, _, s := withStream(t, StreamConfig{})
+	srv, _, s := startWithStream(t, StreamConfig{})
 	wantTrim(t, s, evtlog.KeepLast(1), 0, 0)
 	old := archivetest.Records(1, 4)
 	for _, r := range old {
@@ -90,8 +90,8 @@ func TestTrimByLengthAndByAge(t *testing.T) {
 func TestTrimArchivesFirstInWhicheverProcess(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, _, writer := withStream(t, StreamConfig{Archive: store, Durability: Batch(1000)})
-	reader := onServer(t, srv, StreamConfig{Archive: store, ReadOnly: true}).Stream("q/s")
+	srv, _, writer := startWithStream(t, StreamConfig{Archive: store, Durability: Batch(1000)})
+	reader := startOnServer(t, srv, StreamConfig{Archive: store, ReadOnly: true}).Stream("q/s")
 	var ids []evtid.ID
 	for i, s := range []*Stream{writer, reader} {
 		ids = append(ids, appendMany(t, writer, 10)...)
@@ -103,7 +103,7 @@ func TestTrimArchivesFirstInWhicheverProcess(t *testing.T) {
 func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, rt, writer := withStream(t, StreamConfig{Archive: store})
+	srv, rt, writer := startWithStream(t, StreamConfig{Archive: store})
 	if err := writer.WaitArchived(wait.Context(t), appendMany(t, writer, 3)[2]); err != nil {
 		t.Fatal(err)
 	}
@@ -122,13 +122,13 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 		cfg  StreamConfig
 		want string
 	}{
-		{StreamConfig{ReadOnly: true, Archive: store}, errArchiveAway.Error()},
+		{StreamConfig{ReadOnly: true, Archive: store}, errArchiveUnavailable.Error()},
 		{StreamConfig{ReadOnly: true, Archive: older}, "an archive that was not given"},
 		{StreamConfig{ReadOnly: true, Archive: archivetest.NewMemory()}, "this archive has no record of it"},
 		{StreamConfig{ReadOnly: true}, "open it with the archive of its writer"},
 		{StreamConfig{}, "an archive that was not given"},
 	} {
-		s := onServer(t, srv, c.cfg).Stream("q/s")
+		s := startOnServer(t, srv, c.cfg).Stream("q/s")
 		if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%d records removed, %v; want an error with %q", n, err, c.want)
 		}
@@ -140,7 +140,7 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 // newer record.
 func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
 	t.Parallel()
-	srv, rt, writer := withStream(t, StreamConfig{})
+	srv, rt, writer := startWithStream(t, StreamConfig{})
 	ids := appendMany(t, writer, 3)
 	if err := rt.Stop(wait.Context(t)); err != nil {
 		t.Fatal(err)
@@ -150,7 +150,7 @@ func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
 	if _, err := other.Append(t.Context(), "q/s", evtid.ID{}, []evtlog.Record{newer}); err != nil {
 		t.Fatal(err)
 	}
-	s := onServer(t, srv, StreamConfig{ReadOnly: true, Archive: other}).Stream("q/s")
+	s := startOnServer(t, srv, StreamConfig{ReadOnly: true, Archive: other}).Stream("q/s")
 	if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), "lacks "+ids[2].String()) {
 		t.Errorf("%d records removed, %v", n, err)
 	}
@@ -162,7 +162,7 @@ func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
 
 func TestTrimWithoutAnArchiveSeesAnArchiverThatHasPublishedNothing(t *testing.T) {
 	t.Parallel()
-	_, _, s := withStream(t, StreamConfig{})
+	_, _, s := startWithStream(t, StreamConfig{})
 	appendMany(t, s, 2)
 	if _, err := s.redis.AcquireLease(t.Context(), "archive", "another process", time.Hour); err != nil {
 		t.Fatal(err)
@@ -173,16 +173,16 @@ func TestTrimWithoutAnArchiveSeesAnArchiverThatHasPublishedNothing(t *testing.T)
 	wantLength(t, s, 2)
 }
 
-func TestTrimRejectsTheZeroKeepADeadStreamAndAClosedOne(t *testing.T) {
+func TestTrimRejectsTheZeroKeepADeadLetterStreamAndAClosedOne(t *testing.T) {
 	t.Parallel()
-	_, _, s := withStream(t, StreamConfig{})
+	_, _, s := startWithStream(t, StreamConfig{})
 	for _, keep := range []evtlog.Keep{evtlog.KeepLast(0), evtlog.KeepLast(-1), {Last: 1, For: time.Hour}} {
 		if _, err := s.Trim(t.Context(), keep); !errors.As(err, new(*evtlog.ConfigError)) {
 			t.Errorf("%+v: %v", keep, err)
 		}
 	}
 	if _, err := s.Dead().Trim(t.Context(), evtlog.KeepLast(1)); !errors.Is(err, evtlog.ErrReadOnlyStream) {
-		t.Errorf("a dead stream: %v", err)
+		t.Errorf("a dead-letter stream: %v", err)
 	}
 	if err := s.Close(wait.Context(t)); err != nil {
 		t.Fatal(err)
@@ -194,7 +194,7 @@ func TestTrimRejectsTheZeroKeepADeadStreamAndAClosedOne(t *testing.T) {
 
 func TestTrimOfAnAdoptedStreamNamesTheGroupThatHoldsIt(t *testing.T) {
 	t.Parallel()
-	srv, rt, _ := withStream(t, StreamConfig{})
+	srv, rt, _ := startWithStream(t, StreamConfig{})
 	s, err := rt.Open(t.Context(), StreamConfig{Name: "orders"})
 	if err != nil {
 		t.Fatal(err)
@@ -212,11 +212,11 @@ func TestTrimOfAnAdoptedStreamNamesTheGroupThatHoldsIt(t *testing.T) {
 func TestTrimInAnotherProcessIsNoLoss(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, rt, writer := withStream(t, StreamConfig{Archive: store, Durability: Commit})
-	trimmer := onServer(t, srv, StreamConfig{Archive: store, ReadOnly: true})
+	srv, rt, writer := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
+	trimmer := startOnServer(t, srv, StreamConfig{Archive: store, ReadOnly: true})
 	forbidLosses(t, rt)
 	forbidLosses(t, trimmer)
-	forbidLosses(t, onServer(t, srv, StreamConfig{ReadOnly: true}))
+	forbidLosses(t, startOnServer(t, srv, StreamConfig{ReadOnly: true}))
 	ctx := wait.Context(t)
 	trimmed := make(chan struct{})
 	var handled sync.Map
@@ -264,7 +264,7 @@ func TestTrimInAnotherProcessIsNoLoss(t *testing.T) {
 func TestTrimWithoutAnArchiveIsALossOnlyForAGroupThatIsBehind(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	writer, trimmer := onServer(t, srv, StreamConfig{}).Stream("q/s"), onServer(t, srv, StreamConfig{}).Stream("q/s")
+	writer, trimmer := startOnServer(t, srv, StreamConfig{}).Stream("q/s"), startOnServer(t, srv, StreamConfig{}).Stream("q/s")
 	lost := make(chan notice.Lost, 10)
 	observe := func(e notice.Notice) {
 		if l, ok := e.(notice.Lost); ok {
@@ -302,7 +302,7 @@ func TestTrimWithoutAnArchiveIsALossOnlyForAGroupThatIsBehind(t *testing.T) {
 	}
 }
 
-// appendSized appends n records with a value of size bytes, and returns their ids.
+// appendSized appends n records with a value of size bytes, and returns their IDs.
 func appendSized(t *testing.T, log *Stream, n, size int) (ids []evtid.ID) {
 	t.Helper()
 	receipts, err := log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("v", strings.Repeat("x", size))}}, n)...)
@@ -315,7 +315,7 @@ func appendSized(t *testing.T, log *Stream, n, size int) (ids []evtid.ID) {
 	return ids
 }
 
-// readIDs returns the ids of a window, and the error that ended the read.
+// readIDs returns the IDs of a window, and the error that ended the read.
 func readIDs(t *testing.T, log *Stream, w evtlog.Window) (ids []evtid.ID, err error) {
 	t.Helper()
 	for r, err := range log.Read(t.Context(), w) {
@@ -337,7 +337,7 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 	t.Parallel()
 	// After small records, Redis also sends what fits into the buffers of the dropped connection.
 	for small, limit := range map[int]int{0: 8e6, 200: 60e6} {
-		srv, rt, _ := withStream(t, StreamConfig{})
+		srv, rt, _ := startWithStream(t, StreamConfig{})
 		log, value := rt.newStream(t.Context(), StreamConfig{Name: "q/other"}, nil), "x" // without components, so that only this test reads it
 		for n := range small + 100 {
 			if n == small {
@@ -362,7 +362,7 @@ func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 		"archived": {Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(8)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, _, log := withStream(t, s)
+			_, _, log := startWithStream(t, s)
 			var want, followed []evtid.ID
 			for page, err := range FollowPages(t.Context(), log, evtid.ID{}) {
 				if err != nil {
@@ -391,7 +391,7 @@ func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 				t.Fatal(err)
 			}
 			if info, err := log.Admin().Info(t.Context()); err != nil || s.Archive != nil && info.Length != 8 {
-				t.Errorf("%d records are live: %v", info.Length, err)
+				t.Errorf("%d records are in Redis: %v", info.Length, err)
 			}
 		})
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // appendMethods contains a function for each append API. Each returns the ID of its last record.
-var waysToAppend = map[string]func(context.Context, *Stream) (evtid.ID, error){
+var appendMethods = map[string]func(context.Context, *Stream) (evtid.ID, error){
 	"Append":   func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Append(ctx, evtlog.F("n", "1")) },
 	"Announce": func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Announce(ctx, "paid") },
 	"AppendAtomic": func(ctx context.Context, s *Stream) (evtid.ID, error) {
@@ -47,12 +47,12 @@ func wantInArchive(t *testing.T, store archive.Archive, what string, id evtid.ID
 func TestCommitReturnsOnceTheArchiveHasTheRecord(t *testing.T) {
 	t.Parallel()
 	cfg := StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit}
-	srv, _, first := withStream(t, cfg)
-	second := onServer(t, srv, cfg).Stream("q/s") // only one of the two archives
+	srv, _, first := startWithStream(t, cfg)
+	second := startOnServer(t, srv, cfg).Stream("q/s") // only one of the two archives
 	ctx := wait.Context(t)
 	var callers sync.WaitGroup
 	for _, s := range []*Stream{first, second} {
-		for name, appendTo := range waysToAppend {
+		for name, appendTo := range appendMethods {
 			callers.Go(func() {
 				for range 15 {
 					id, err := appendTo(ctx, s)
@@ -72,7 +72,7 @@ func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outc
 	s.waiters.Request = func(context.Context) { signal() }
 	done := make(chan error, 1)
 	go func() {
-		_, err := waysToAppend[way](ctx, s)
+		_, err := appendMethods[way](ctx, s)
 		done <- err
 	}()
 	wait.Receive(t, "the wait for the archive", waiting)
@@ -83,7 +83,7 @@ func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outc
 func rejectAppends(store *archivetest.Memory) {
 	store.SetHook(func(_ context.Context, step archivetest.Step) error {
 		if step == archivetest.BeforeAppend {
-			return errArchiveAway
+			return errArchiveUnavailable
 		}
 		return nil
 	})
@@ -99,20 +99,20 @@ func wantUncertain(t *testing.T, outcome <-chan error) *evtlog.UncertainError {
 	return uncertain
 }
 
-func TestCommitIsUncertainWhileTheArchiveIsAway(t *testing.T) {
+func TestCommitIsUncertainWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
-	for way := range waysToAppend {
+	for way := range appendMethods {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
 			store := archivetest.NewMemory()
-			_, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+			_, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
 			rejectAppends(store)
 			ctx, cancel := context.WithCancel(t.Context())
 			outcome := beginAppend(ctx, t, s, way)
 			wait.For(t, "the archiver to fail", func() bool { return s.archiver.Err() != nil })
 			cancel()
 			uncertain := wantUncertain(t, outcome)
-			if !errors.Is(uncertain, errArchiveAway) {
+			if !errors.Is(uncertain, errArchiveUnavailable) {
 				t.Errorf("the error does not name the archive's: %v", uncertain)
 			}
 			if _, ok := errors.AsType[*evtlog.UncertainError](s.Resolve(ctx, uncertain.ID)); !ok {
@@ -129,13 +129,13 @@ func TestCommitIsUncertainWhileTheArchiveIsAway(t *testing.T) {
 func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	srv, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
 	rejectAppends(store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	srv.Do("FLUSHALL")
 	lost := wantUncertain(t, outcome).ID
 	store.SetHook(nil)
-	appended(t, s)
+	appendOne(t, s)
 	if _, ok := errors.AsType[*evtlog.RejectedError](s.Resolve(wait.Context(t), lost)); !ok {
 		t.Error("the lost record is not rejected after the archive has passed it")
 	}
@@ -143,10 +143,10 @@ func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 
 // A batch in flight can still reach the archive after Redis has lost the record and accepted a
 // later one, so Resolve cannot decide from Redis alone.
-func TestResolveWithCommitWaitsForARunInFlight(t *testing.T) {
+func TestResolveWithCommitWaitsForBatchInFlight(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	srv, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
 	rejectAppends(store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	srv.Do("FLUSHALL")
@@ -156,14 +156,14 @@ func TestResolveWithCommitWaitsForARunInFlight(t *testing.T) {
 	defer cancel()
 	s.waiters.Request = func(context.Context) { cancel() }
 	if _, ok := errors.AsType[*evtlog.UncertainError](s.Resolve(ctx, lost)); !ok {
-		t.Error("Resolve has an outcome before the archive has passed the id")
+		t.Error("Resolve has an outcome before the archive has passed the ID")
 	}
 }
 
 func TestStopEndsTheWaitOfCommit(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	_, rt, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
 	rejectAppends(store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	_ = rt.Stop(t.Context())
@@ -172,10 +172,10 @@ func TestStopEndsTheWaitOfCommit(t *testing.T) {
 	}
 }
 
-var errArchiveAway = errors.New("the archive is away")
+var errArchiveUnavailable = errors.New("the archive is unavailable")
 
-func takeAway(store *archivetest.Memory) {
-	store.SetHook(func(context.Context, archivetest.Step) error { return errArchiveAway })
+func makeUnavailable(store *archivetest.Memory) {
+	store.SetHook(func(context.Context, archivetest.Step) error { return errArchiveUnavailable })
 }
 
 func wantArchivedAtStop(t *testing.T, rt *Runtime, store archive.Archive) {
@@ -195,11 +195,11 @@ func TestStopArchivesTheRest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory(), Durability: durability}
-			srv, holder, log := withStream(t, s)
+			srv, holder, log := startWithStream(t, s)
 			if err := log.ArchiveAndTrim(t.Context()); err != nil { // takes the lease
 				t.Fatal(err)
 			}
-			standby := onServer(t, srv, s)
+			standby := startOnServer(t, srv, s)
 			wantArchivedAtStop(t, standby, s.Archive)
 			wantArchivedAtStop(t, holder, s.Archive)
 		})
@@ -209,11 +209,11 @@ func TestStopArchivesTheRest(t *testing.T) {
 func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := withStream(t, StreamConfig{Archive: store})
-	takeAway(store)
-	id := appended(t, log)
-	var away *archiver.ArchiveError
-	if err := rt.Stop(t.Context()); !errors.As(err, &away) || away.Oldest != id {
+	_, rt, log := startWithStream(t, StreamConfig{Archive: store})
+	makeUnavailable(store)
+	id := appendOne(t, log)
+	var archiveErr *archiver.ArchiveError
+	if err := rt.Stop(t.Context()); !errors.As(err, &archiveErr) || archiveErr.Oldest != id {
 		t.Errorf("Stop returned %v", err)
 	}
 }
@@ -229,39 +229,39 @@ func (a askedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (
 	return a.Archive.Watermark(ctx, stream)
 }
 
-func TestReadsFromRedisWhileTheArchiveIsAway(t *testing.T) {
+func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, writer, log := withStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(15)})
+	srv, writer, log := startWithStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(15)})
 	ids := appendSized(t, log, 20, 1)
 	if err := errors.Join(log.ArchiveAndTrim(t.Context()), writer.Stop(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	asked := make(chan struct{})
-	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}})
+	rt := startOnServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}})
 	<-asked
 	_ = rt.system.Stop(t.Context()) // waits for the empty read
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	takeAway(store)
+	makeUnavailable(store)
 	want := func(what string, after evtid.ID, ids []evtid.ID, wantErr error) {
 		if got, err := readIDs(t, rt.Stream("q/s"), evtlog.Window{After: after}); !errors.Is(err, wantErr) || !slices.Equal(got, ids) {
 			t.Errorf("%s: %d records, %v; want %d, %v", what, len(got), err, len(ids), wantErr)
 		}
 	}
 	want("in redis", ids[9], ids[10:], nil)
-	want("trimmed", ids[2], nil, errArchiveAway)
+	want("trimmed", ids[2], nil, errArchiveUnavailable)
 	srv.Do("XTRIM", log.name.Key(), "MAXLEN", "5")
-	want("trimmed by another program", ids[9], nil, errArchiveAway)
+	want("trimmed by another program", ids[9], nil, errArchiveUnavailable)
 }
 
 func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	t.Parallel()
-	srv, writer, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	srv, writer, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
 	ids := appendSized(t, log, 3, 1)
 	if err := writer.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	rt := onServer(t, srv, StreamConfig{Name: "q/s"})
+	rt := startOnServer(t, srv, StreamConfig{Name: "q/s"})
 	log = rt.Stream("q/s")
 	want := func(what string, wantErr error) {
 		for _, after := range []evtid.ID{{}, archivetest.ID(1)} {
@@ -282,6 +282,6 @@ func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	srv.Do("XTRIM", log.name.Key(), "MAXLEN", "2")
 	want("trimmed by another program", evtlog.ErrUnreachable)
 	srv.Do("DEL", log.name.Key())
-	appended(t, log)
+	appendOne(t, log)
 	want("deleted", evtlog.ErrUnreachable)
 }

@@ -58,7 +58,7 @@ func TestConsumerWarnsIfAWritableStreamStaysEmpty(t *testing.T) {
 }
 
 // nthID returns the nth ID after the zero ID.
-func at(n uint64) evtid.ID {
+func nthID(n uint64) evtid.ID {
 	var id evtid.ID
 	for range n {
 		id = id.Next()
@@ -78,7 +78,7 @@ func TestFinished(t *testing.T) {
 		{5, 4, 0, false},
 		{5, 5, 1, false},
 	} {
-		if got := finished(at(c.top), at(c.delivered), c.pending); got != c.want {
+		if got := finished(nthID(c.top), nthID(c.delivered), c.pending); got != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
@@ -137,7 +137,7 @@ func TestObserverPanicIsContained(t *testing.T) {
 
 // Every notice type must have its own log message rather than the fallback for unknown notices. The
 // exceptions are three types that the components log themselves.
-func TestEveryNoticeHasItsLine(t *testing.T) {
+func TestEveryNoticeHasLogMessage(t *testing.T) {
 	var text strings.Builder
 	var passed int
 	observer := withLogging(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})), nil, func(notice.Notice) { passed++ })
@@ -178,23 +178,23 @@ func TestRecordsOfOtherProgramsStayOutOfTheDefaultLog(t *testing.T) {
 	}
 }
 
-// A search of the log for a record's id finds its failures and its dead letter.
+// A search of the log for a record's ID finds its failures and its dead letter.
 func TestDeadLetterLineHasTheID(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
-	withLogging(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)(notice.DeadLettered{ID: at(1)})
-	if want := " id=" + at(1).String(); !strings.Contains(text.String(), want) {
+	withLogging(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)(notice.DeadLettered{ID: nthID(1)})
+	if want := " id=" + nthID(1).String(); !strings.Contains(text.String(), want) {
 		t.Errorf("%q lacks %q", &text, want)
 	}
 }
 
 // The lag of a group counts pending and unread records. Without an archive, records that were
 // trimmed no longer count.
-func TestLagOfRealGroups(t *testing.T) {
+func TestLagCountsPendingAndUnreadRecords(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	failing := make(chan struct{}, 100)
-	_, _, log := withStream(t, StreamConfig{Retention: evtlog.Keep{Last: 6, Exact: true}})
+	_, _, log := startWithStream(t, StreamConfig{Retention: evtlog.Keep{Last: 6, Exact: true}})
 	if _, err := log.Group("stuck").Consume(ctx, func(context.Context, evtlog.Delivery) error {
 		failing <- struct{}{}
 		return errors.New("no")
@@ -215,7 +215,7 @@ func TestLagOfRealGroups(t *testing.T) {
 	for range 4 {
 		<-failing
 	}
-	wait.For(t, "the local clock to pass the first id", func() bool { return time.Now().After(ids[0].Time()) })
+	wait.For(t, "the local clock to pass the first ID", func() bool { return time.Now().After(ids[0].Time()) })
 	lags, err := log.Admin().Lags(ctx)
 	if err != nil || len(lags) != 2 {
 		t.Fatalf("lags = %+v, %v", lags, err)
@@ -247,10 +247,10 @@ func TestLagOfRealGroups(t *testing.T) {
 
 // A group whose position is above the newest record would skip future records, so Lag must report
 // the problem.
-func TestLagOfAGroupAhead(t *testing.T) {
+func TestLagIsInexactForGroupBeyondEnd(t *testing.T) {
 	t.Parallel()
-	srv, _, log := withStream(t, StreamConfig{})
-	id := appended(t, log)
+	srv, _, log := startWithStream(t, StreamConfig{})
+	id := appendOne(t, log)
 	if _, err := log.redis.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +267,7 @@ func TestLargeLagIsNotFetched(t *testing.T) {
 	const n, begin = 250_000, 1_750_000_000_000
 	// The runtime starts after this script: a server that is busy with it rejects INFO, which counts as a restart.
 	srv.Do("EVAL", "for i = 1, ARGV[1] do redis.call('XADD', KEYS[1], (ARGV[2] + i) .. '-0', 'v', i) end", "1", evtlog.StreamName("q/s").Key(), fmt.Sprint(n), fmt.Sprint(begin))
-	log := onServer(t, srv, StreamConfig{ReadOnly: true}).Stream("q/s")
+	log := startOnServer(t, srv, StreamConfig{ReadOnly: true}).Stream("q/s")
 	srv.Do("XGROUP", "CREATE", log.name.Key(), "g", "0")
 	for _, step := range []struct{ read, want int64 }{{10, 200_000}, {10, n - 10}, {1234, n - 1234}, {5, n - 5}, {0, n}} {
 		srv.Do("XGROUP", "SETID", log.name.Key(), "g", fmt.Sprint(begin+step.read, "-0"))
@@ -284,10 +284,10 @@ func TestLargeLagIsNotFetched(t *testing.T) {
 
 // An alert on the lag must not clear merely because the backlog was trimmed from Redis or the
 // archive is unavailable.
-func TestLagOutlivesTrimAndArchive(t *testing.T) {
+func TestLagSurvivesTrimAndArchiveOutage(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, _, log := withStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(10)})
+	_, _, log := startWithStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(10)})
 	_, created := log.redis.Group("g").Create(t.Context(), redislog.Oldest())
 	_, err := log.AppendBatch(t.Context(), make([][]evtlog.Field, 12_500)...)
 	if err := errors.Join(created, err, log.ArchiveAndTrim(t.Context())); err != nil {
@@ -299,7 +299,7 @@ func TestLagOutlivesTrimAndArchive(t *testing.T) {
 			t.Errorf("%+v, %v; want %d", lag, err, want)
 		}
 		if lag.Exact {
-			takeAway(store)
+			makeUnavailable(store)
 			defer store.SetHook(nil)
 		}
 	}

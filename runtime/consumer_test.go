@@ -42,14 +42,14 @@ func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 		}
 		log := rt.Stream("q/s")
 		for i := range 20 {
-			if _, err := log.Append(bounded(t), evtlog.F("n", fmt.Sprint(i%3))); err != nil {
+			if _, err := log.Append(testContext(t), evtlog.F("n", fmt.Sprint(i%3))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := rt.Drain(bounded(t)); err != nil {
+		if err := rt.Drain(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
-		if err := rt.Stop(bounded(t)); err != nil {
+		if err := rt.Stop(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 
 // Stop must wait for a slow handler and acknowledge its record, so that the record is not
 // redelivered.
-func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
+func TestStopWaitsForSlowHandler(t *testing.T) {
 	t.Parallel()
 	for name, workers := range map[string]int{"one worker": 1, "three workers": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -82,21 +82,21 @@ func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 			rt := start(t, cfg)
 			log := rt.Stream("q/s")
 			for range workers {
-				if _, err := log.Append(bounded(t), evtlog.F("event", "scored")); err != nil {
+				if _, err := log.Append(testContext(t), evtlog.F("event", "scored")); err != nil {
 					t.Fatal(err)
 				}
 			}
 			for range workers {
 				<-began
 			}
-			if err := rt.Stop(bounded(t)); err != nil {
+			if err := rt.Stop(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			if l.count() != workers {
 				t.Fatalf("%d handlers had returned when the stop was done, want %d", l.count(), workers)
 			}
 			again := start(t, cfg)
-			if err := again.Drain(bounded(t)); err != nil {
+			if err := again.Drain(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			if s := again.Consumers()[0].Stats(); s.Delivered != 0 || s.Drained != 0 {
@@ -133,22 +133,22 @@ func TestOrderedTakeoverAndSeekOnTheEmbeddedRedis(t *testing.T) {
 
 // commandHookConn is a connection that calls beforeWrite before it sends data that contains
 // pattern.
-type watched struct {
+type commandHookConn struct {
 	net.Conn
-	words []byte
-	first func()
+	pattern     []byte
+	beforeWrite func()
 }
 
-func (w watched) Write(b []byte) (int, error) {
-	if bytes.Contains(b, w.words) {
-		w.first()
+func (w commandHookConn) Write(b []byte) (int, error) {
+	if bytes.Contains(b, w.pattern) {
+		w.beforeWrite()
 	}
 	return w.Conn.Write(b)
 }
 
 // Drain checks one group after another. If a handler appends to a stream that Drain has already
 // checked, Drain must wait for the new record too.
-func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
+func TestDrainWaitsForRecordsAppendedByHandlers(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	writer := start(t, fixture.Process{
@@ -157,18 +157,18 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	work := writer.Stream("q/s")
 	made := writer.Stream("q/made")
 	running, release, accept := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	live := liveLog(t, srv)
+	live := openRedisLog(t, srv)
 	// When Drain queries the group of q/s, let that group's handler append and finish first.
 	finish := sync.OnceFunc(func() {
 		close(release)
-		wait.For(t, "q/s is done", func() bool { done, err := fixture.CaughtUp(bounded(t), live, "work"); return done && err == nil })
+		wait.For(t, "q/s is done", func() bool { done, err := fixture.CaughtUp(testContext(t), live, "work"); return done && err == nil })
 	})
 	armed := false
 	var mu sync.Mutex
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL(), Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
-			return watched{conn, []byte("GROUPS\r\n$16\r\nemq:{q}:stream:s\r\n"), func() {
+			return commandHookConn{conn, []byte("GROUPS\r\n$16\r\nemq:{q}:stream:s\r\n"), func() {
 				mu.Lock()
 				defer mu.Unlock()
 				if armed {
@@ -197,20 +197,20 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 			},
 		}},
 	})
-	if _, err := work.Append(bounded(t)); err != nil {
+	if _, err := work.Append(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	<-running
 	mu.Lock()
 	armed = true
 	mu.Unlock()
-	impatient, cancel := context.WithTimeout(bounded(t), time.Second)
+	impatient, cancel := context.WithTimeout(testContext(t), time.Second)
 	defer cancel()
 	if err := rt.Drain(impatient); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("drained (%v) while a record of q/made is being handled", err)
 	}
 	close(accept)
-	if err := rt.Drain(bounded(t)); err != nil {
+	if err := rt.Drain(testContext(t)); err != nil {
 		t.Error(err)
 	}
 }

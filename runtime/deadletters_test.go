@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// addLetter appends a dead letter as a consumer does, without the record's own fields.
-func addLetter(t *testing.T, rt *Runtime, origin evtid.ID) {
+// addDeadLetter appends a dead letter as a consumer does, without the record's own fields.
+func addDeadLetter(t *testing.T, rt *Runtime, origin evtid.ID) {
 	t.Helper()
 	dead := rt.Stream("q/s").dead()
 	if err := dead.startWriter(t.Context()); err != nil {
@@ -42,7 +42,7 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 	return letters
 }
 
-// newGroup creates the group g, without a member, at the end of the stream.
+// newGroup creates the group g, without a consumer, at the end of the stream.
 func newGroup(t *testing.T, s *Stream) *Group {
 	t.Helper()
 	if _, err := s.redis.Group("g").Create(t.Context(), redislog.NewAbove(evtid.ID{})); err != nil {
@@ -51,20 +51,20 @@ func newGroup(t *testing.T, s *Stream) *Group {
 	return s.Group("g")
 }
 
-// The letters are truncated, so their fields are read from the stream.
-func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
+// The dead letters are truncated, so their fields are read from the stream.
+func TestRetryIsIdempotentAndCountsAsLag(t *testing.T) {
 	t.Parallel()
-	srv, rt, log := withStream(t, StreamConfig{})
-	ids := []evtid.ID{appended(t, log), appended(t, log)}
+	srv, rt, log := startWithStream(t, StreamConfig{})
+	ids := []evtid.ID{appendOne(t, log), appendOne(t, log)}
 	g := newGroup(t, log)
-	addLetter(t, rt, ids[0])
-	addLetter(t, rt, ids[1])
+	addDeadLetter(t, rt, ids[0])
+	addDeadLetter(t, rt, ids[1])
 	open := deadLetters(t, rt)
 	if err := errors.Join(g.Retry(t.Context(), open[0]), g.Retry(t.Context(), open...)); err != nil { // the second call simulates a retry whose marker was lost
 		t.Fatal(err)
 	}
 	if done := deadLetters(t, rt)[0]; !done.Retried || g.Retry(t.Context(), done) == nil {
-		t.Errorf("the letter %+v can be retried again", done)
+		t.Errorf("the dead letter %+v can be retried again", done)
 	}
 	if lag, err := g.Lag(t.Context()); lag.Records != 2 {
 		t.Errorf("lag %+v, %v", lag, err)
@@ -90,11 +90,11 @@ func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
 
 func TestRetriedRecordsAreBoundedAndGoWithTheirGroup(t *testing.T) {
 	t.Parallel()
-	srv, _, log := withStream(t, StreamConfig{})
+	srv, _, log := startWithStream(t, StreamConfig{})
 	srv.Do("CONFIG", "SET", "maxmemory", "8mb")
 	g := newGroup(t, log)
 	retry := func() error {
-		id := appended(t, log)
+		id := appendOne(t, log)
 		return g.Retry(t.Context(), DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", strings.Repeat("x", 600<<10))}})
 	}
 	if first, second := retry(), retry(); first != nil || !strings.Contains(fmt.Sprint(second), "retry the rest") {
@@ -110,10 +110,10 @@ func TestRetriedRecordsAreBoundedAndGoWithTheirGroup(t *testing.T) {
 
 // A truncated dead letter needs the original record for a retry. Without the record, it can only be
 // dropped.
-func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
+func TestRetryOfTruncatedDeadLetterNeedsOriginalRecord(t *testing.T) {
 	t.Parallel()
-	_, rt, log := withStream(t, StreamConfig{})
-	addLetter(t, rt, appended(t, rt.Stream("q/s")).Prev())
+	_, rt, log := startWithStream(t, StreamConfig{})
+	addDeadLetter(t, rt, appendOne(t, rt.Stream("q/s")).Prev())
 	l := deadLetters(t, rt)[0]
 	if err := newGroup(t, log).Retry(t.Context(), l); !errors.Is(err, errNoOriginal) {
 		t.Errorf("a retry without the record: %v", err)
@@ -123,7 +123,7 @@ func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 	}
 	l = deadLetters(t, rt)[0]
 	if !l.Dropped || !l.Done() {
-		t.Errorf("after the drop the letter is %+v", l)
+		t.Errorf("after the drop the dead letter is %+v", l)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 // metadata of a dead letter.
 func TestRetriedRecordKeepsItsFields(t *testing.T) {
 	t.Parallel()
-	srv, rt, log := withStream(t, StreamConfig{})
+	srv, rt, log := startWithStream(t, StreamConfig{})
 	var want []evtlog.Field
 	xadd := []string{"XADD", "emq:{q}:stream:s", "*"}
 	for i, name := range []string{"dead_id", "id", "dead_dead_id", "dead_reason", "data", "data", "key", "key"} {
@@ -152,7 +152,7 @@ func TestRetriedRecordKeepsItsFields(t *testing.T) {
 	}
 	letter := deadLetters(t, rt)[0]
 	if !slices.Equal(letter.Fields, want) {
-		t.Errorf("the letter has %q, want %q", letter.Fields, want)
+		t.Errorf("the dead letter has %q, want %q", letter.Fields, want)
 	}
 	if err := g.Retry(t.Context(), letter); err != nil {
 		t.Fatal(err)
@@ -165,15 +165,15 @@ func TestRetriedRecordKeepsItsFields(t *testing.T) {
 }
 
 // A server's backup relies on this call to include the newest dead letters.
-func TestArchiveAndTrimCoversTheDeadStreamOfAWriter(t *testing.T) {
+func TestArchiveAndTrimCoversTheDeadLetterStreamOfAWriter(t *testing.T) {
 	t.Parallel()
-	_, rt, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
-	addLetter(t, rt, appended(t, log))
+	_, rt, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	addDeadLetter(t, rt, appendOne(t, log))
 	if err := log.Dead().ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if w, err := log.Dead().Admin().Watermark(t.Context()); w != deadLetters(t, rt)[0].ID {
-		t.Errorf("the watermark %q is not the id of the letter: %v", w, err)
+		t.Errorf("the watermark %q is not the ID of the dead letter: %v", w, err)
 	}
 }
 
@@ -185,13 +185,13 @@ func TestRetryAllDoesNotKeepAllDeadLettersInMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, _, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
 	g, value := newGroup(t, log), evtlog.F("v", strings.Repeat("x", 1_000_000))
 	must(log.dead().startWriter(t.Context()))
 	const letters = 7
 	for range letters {
 		_, err := log.dead().append(t.Context(), value, evtlog.F(redislog.FieldReason, "too bad"),
-			evtlog.F(redislog.FieldGroup, "g"), evtlog.F(redislog.FieldOrigin, appended(t, log).String()))
+			evtlog.F(redislog.FieldGroup, "g"), evtlog.F(redislog.FieldOrigin, appendOne(t, log).String()))
 		must(err)
 	}
 	listed, err := g.listOpenLetters(t.Context())

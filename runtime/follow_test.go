@@ -22,14 +22,14 @@ import (
 
 // The follower reads a backlog from the archive and Redis, reports that it is up to date, and then
 // receives new records across disconnects.
-func TestFollow(t *testing.T) {
+func TestFollowReadsBacklogAndThenNewRecords(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.KeepLast(5), Durability: runtime.Commit, Archive: archivetest.NewMemory()}},
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	log := rt.Stream("q/s")
 	want := appendN(t, log, 20)
 	if err := log.ArchiveAndTrim(ctx); err != nil {
@@ -70,7 +70,7 @@ func TestFollow(t *testing.T) {
 }
 
 // openStreamKeepingThree opens a stream that retains three records and has no archive.
-func keepsThree(t *testing.T) *runtime.Stream {
+func openStreamKeepingThree(t *testing.T) *runtime.Stream {
 	t.Helper()
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
@@ -82,7 +82,7 @@ func keepsThree(t *testing.T) *runtime.Stream {
 func appendN(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 	t.Helper()
 	for range n {
-		id, err := log.Append(bounded(t))
+		id, err := log.Append(testContext(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -99,10 +99,10 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 	}
 	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Durability: runtime.Commit, Archive: archivetest.NewMemory()})
 	appendN(t, log, 3)
-	if err := log.ArchiveAndTrim(bounded(t)); err != nil {
+	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(bounded(t), evtlog.Precondition{IfLast: &evtlog.ID{}}, nil)
+	_, _, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(testContext(t), evtlog.Precondition{IfLast: &evtlog.ID{}}, nil)
 	if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), "set StreamConfig.Archive") {
 		t.Errorf("got %v", err)
 	}
@@ -110,10 +110,10 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 
 // The records after the cursor were trimmed. Follow, ReadPage and Read must all report the same
 // gap.
-func TestFollowNamesAGap(t *testing.T) {
+func TestFollowReportsAGap(t *testing.T) {
 	t.Parallel()
-	log := keepsThree(t)
-	ctx := bounded(t)
+	log := openStreamKeepingThree(t)
+	ctx := testContext(t)
 	ids := appendN(t, log, 10)
 	if err := log.ArchiveAndTrim(ctx); err != nil {
 		t.Fatal(err)
@@ -154,10 +154,10 @@ func TestFollowNamesAGap(t *testing.T) {
 
 // While the follower is blocked, the test appends more records than the runtime buffers, and trims
 // them. The reported gap must start after the last record that the follower received.
-func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
+func TestFollowReportsAGapOfASlowReceiver(t *testing.T) {
 	t.Parallel()
-	log := keepsThree(t)
-	ctx := bounded(t)
+	log := openStreamKeepingThree(t)
+	ctx := testContext(t)
 	appendN(t, log, 1)
 	var gap *evtlog.GapError
 	var last evtid.ID
@@ -192,10 +192,10 @@ func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 	}
 }
 
-func TestFollowEnds(t *testing.T) {
+func TestFollowEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testContext(t))
 	defer cancel()
 	pages := 0
 	for page, err := range runtime.FollowPages(ctx, rt.Stream("q/s"), evtid.ID{}) {
@@ -210,7 +210,7 @@ func TestFollowEnds(t *testing.T) {
 	}
 }
 
-func TestFollowOverAnOutage(t *testing.T) {
+func TestFollowResumesAfterRedisRestart(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}}})
@@ -218,7 +218,7 @@ func TestFollowOverAnOutage(t *testing.T) {
 	want := appendN(t, log, 1)
 	outages := 0
 	var got []evtid.ID
-	for rec, err := range log.Follow(bounded(t), evtid.ID{}) {
+	for rec, err := range log.Follow(testContext(t), evtid.ID{}) {
 		switch {
 		case errors.Is(err, evtlog.ErrUnavailable):
 			outages++
@@ -244,7 +244,7 @@ func TestFollowOverAnOutage(t *testing.T) {
 }
 
 // Each trim removes only records that the follower has already received, so no gap may be reported.
-func TestFollowAcrossAnExactTrim(t *testing.T) {
+func TestFollowIgnoresTrimOfReceivedRecords(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	writer := start(t, fixture.Process{
@@ -252,7 +252,7 @@ func TestFollowAcrossAnExactTrim(t *testing.T) {
 		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.KeepLast(1), Durability: runtime.Batch(1000), Archive: archivetest.NewMemory()}},
 	})
 	reader := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	log := writer.Stream("q/s")
 	appendN(t, log, 1)
 	seen := 0
@@ -280,7 +280,7 @@ func TestFollowersShareAConnection(t *testing.T) {
 	streams := []runtime.StreamConfig{{Name: "q/a"}, {Name: "q/b"}, {Name: "r/c"}}
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: streams})
 	const followers, records = 10, 50
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var done sync.WaitGroup
 	for _, s := range streams {
 		log := rt.Stream(s.Name)
@@ -327,11 +327,11 @@ func TestFollowersShareAConnection(t *testing.T) {
 }
 
 // The proxy keeps closing all connections for at least two seconds and two dials.
-func TestFollowDoesNotHammer(t *testing.T) {
+func TestFollowBacksOffBetweenReconnects(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: proxy.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testContext(t))
 	before, began := proxy.Accepted(), time.Now()
 	go func() {
 		defer cancel()
@@ -376,13 +376,13 @@ func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 		}
 		ended <- last
 	}()
-	if _, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "tick", Job: job}); err != nil {
+	if _, err := rt.Publish(testContext(t), "q", evtlog.Announcement{Event: "tick", Job: job}); err != nil {
 		t.Fatal(err)
 	}
 	if got := <-heard; got != "tick" {
 		t.Errorf("heard %q", got)
 	}
-	if err := rt.Stop(bounded(t)); err != nil {
+	if err := rt.Stop(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if err := wait.Receive(t, "the end of the subscription", ended); err != nil {
@@ -396,7 +396,7 @@ func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testContext(t))
 	events, err := rt.Subscribe(ctx, "q")
 	if err != nil {
 		t.Fatal(err)
@@ -415,7 +415,7 @@ func TestAnnouncementThatDoesNotParseHasItsName(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
-	events, err := rt.Subscribe(bounded(t), "q")
+	events, err := rt.Subscribe(testContext(t), "q")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -439,7 +439,7 @@ func TestAnnouncementThatDoesNotParseHasItsName(t *testing.T) {
 func TestPublishRejectsPrevWithoutID(t *testing.T) {
 	t.Parallel()
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}})
-	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "tick", Job: job, Prev: evtid.Max})
+	_, err := rt.Publish(testContext(t), "q", evtlog.Announcement{Event: "tick", Job: job, Prev: evtid.Max})
 	if !errors.Is(err, evtlog.ErrBadField) {
 		t.Errorf("got %v", err)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-var sq = evtlog.StreamName("q/s")
+var testStream = evtlog.StreamName("q/s")
 
 // recorder is a handler that records the entries, and how often each was handled.
 type recorder struct {
@@ -51,7 +51,7 @@ func (l *recorder) count() int {
 
 // startWithArchivedRecords starts a runtime with one consumer and appends n records. The stream has
 // an archive and a retention of five records.
-func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime.Stream, []evtid.ID) {
+func startWithArchivedRecords(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime.Stream, []evtid.ID) {
 	t.Helper()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
@@ -68,7 +68,7 @@ func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime
 	log := rt.Stream("q/s")
 	var ids []evtid.ID
 	for i := range n {
-		id, err := log.Append(bounded(t), evtlog.F("n", fmt.Sprint(i)))
+		id, err := log.Append(testContext(t), evtlog.F("n", fmt.Sprint(i)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,8 +80,8 @@ func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime
 func TestPauseSeekResume(t *testing.T) {
 	t.Parallel()
 	var l recorder
-	rt, log, ids := archived(t, 20, l.handle)
-	ctx := bounded(t)
+	rt, log, ids := startWithArchivedRecords(t, 20, l.handle)
+	ctx := testContext(t)
 	wait.For(t, "all are handled", func() bool { return l.count() == 20 })
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
@@ -89,26 +89,26 @@ func TestPauseSeekResume(t *testing.T) {
 	if err := log.ArchiveAndTrim(ctx); err != nil {
 		t.Fatal(err)
 	}
-	dry, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[3])
+	dry, err := rt.Stream(testStream).Group("g").PlanSeek(ctx, ids[3])
 	if err != nil || dry.RedeliveredRecords != 16 || dry.SkippedRecords != 0 || !dry.Exact || dry.Done {
 		t.Fatalf("dry run: %+v, %v; want 16 repeated", dry, err)
 	}
-	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
+	if err := rt.Stream(testStream).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
 	wait.For(t, "health reports the pause", func() bool { return rt.Health().State == notice.Degraded })
-	done, err := rt.Stream(sq).Group("g").Seek(ctx, ids[3])
+	done, err := rt.Stream(testStream).Group("g").Seek(ctx, ids[3])
 	if err != nil || done.RedeliveredRecords != 16 || !done.Done {
 		t.Fatalf("Seek: %+v, %v", done, err)
 	}
 	if s := rt.Consumers()[0].Stats(); !s.Paused || l.count() != 20 {
 		t.Errorf("it resumed what was paused before: %+v", s)
 	}
-	lags, err := rt.Stream(sq).Admin().Lags(ctx)
+	lags, err := rt.Stream(testStream).Admin().Lags(ctx)
 	if err != nil || len(lags) != 1 || !lags[0].Exact || lags[0].Records != 16 || lags[0].Oldest != ids[4] {
 		t.Errorf("lag = %+v, %v; want 16 from %v", lags, err, ids[4])
 	}
-	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
+	if err := rt.Stream(testStream).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
 	wait.For(t, "the rest is handled again", func() bool { return l.count() == 36 })
@@ -122,7 +122,7 @@ func TestPauseSeekResume(t *testing.T) {
 		}
 	}
 	wait.For(t, "it is ready again", func() bool { return rt.Health().OK() })
-	lags, err = rt.Stream(sq).Admin().Lags(ctx)
+	lags, err = rt.Stream(testStream).Admin().Lags(ctx)
 	if err != nil || !lags[0].Exact || lags[0].Records > 16 {
 		t.Errorf("lag = %+v, %v", lags, err)
 	}
@@ -131,29 +131,29 @@ func TestPauseSeekResume(t *testing.T) {
 func TestSeekToTheEnds(t *testing.T) {
 	t.Parallel()
 	var l recorder
-	rt, _, ids := archived(t, 10, l.handle)
-	ctx := bounded(t)
+	rt, _, ids := startWithArchivedRecords(t, 10, l.handle)
+	ctx := testContext(t)
 	wait.For(t, "all are handled", func() bool { return l.count() == 10 })
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
-	r, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[0].Prev())
+	r, err := rt.Stream(testStream).Group("g").PlanSeek(ctx, ids[0].Prev())
 	if err != nil || r.RedeliveredRecords != 10 {
 		t.Errorf("to the first record: %+v, %v", r, err)
 	}
-	r, err = rt.Stream(sq).Group("g").Seek(ctx, evtid.Max)
+	r, err = rt.Stream(testStream).Group("g").Seek(ctx, evtid.Max)
 	if err != nil || r.Target != ids[9] {
 		t.Errorf("to the future: %+v, %v; want the end", r, err)
 	}
-	r, err = rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
+	r, err = rt.Stream(testStream).Group("g").PlanSeek(ctx, evtid.ID{})
 	if err != nil || r.RedeliveredRecords != 10 {
 		t.Errorf("to the head: %+v, %v", r, err)
 	}
-	_, err = rt.Stream(sq).Group("none").PlanSeek(ctx, evtid.ID{})
+	_, err = rt.Stream(testStream).Group("none").PlanSeek(ctx, evtid.ID{})
 	if !errors.Is(err, evtlog.ErrNoGroup) {
 		t.Errorf("no such group: %v", err)
 	}
-	if err := rt.Stream(sq).Group("none").Pause(ctx); !errors.Is(err, evtlog.ErrNoGroup) {
+	if err := rt.Stream(testStream).Group("none").Pause(ctx); !errors.Is(err, evtlog.ErrNoGroup) {
 		t.Errorf("pausing a group that does not exist: %v", err)
 	}
 }
@@ -172,7 +172,7 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 		}},
 	})
 	log := rt.Stream("q/s")
-	ctx := bounded(t)
+	ctx := testContext(t)
 	var ids []evtid.ID
 	for i := range 5 {
 		id, err := log.Append(ctx, evtlog.F("n", fmt.Sprint(i)))
@@ -185,17 +185,17 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
+	if err := rt.Stream(testStream).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := rt.Stream(sq).Group("g").Seek(ctx, ids[1]); err != nil {
+	if _, err := rt.Stream(testStream).Group("g").Seek(ctx, ids[1]); err != nil {
 		t.Fatal(err)
 	}
 	stream := keyspace.StreamName("q/s")
 	if reply := srv.Do("XGROUP", "DESTROY", stream.Key(), "g"); reply != ":1" {
 		t.Fatal(reply)
 	}
-	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
+	if err := rt.Stream(testStream).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
 	wait.For(t, "what it was moved back over is handled again", func() bool { return l.count() >= 8 })
@@ -206,11 +206,11 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 
 // seekWithHook moves a group to the start of the log, and calls meanwhile once while the seek has
 // paused the group's consumers.
-func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime {
+func seekWithHook(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime {
 	t.Helper()
-	srv, arch, _ := wroteAndStopped(t, 3)
+	srv, arch, _ := writeAndStop(t, 3)
 	var l recorder
-	rt := consumes(t, srv, arch, &l, 3)
+	rt := startAndConsume(t, srv, arch, &l, 3)
 	var called atomic.Bool
 	arch.SetHook(func(_ context.Context, step archivetest.Step) error {
 		if step == archivetest.BeforeRead && called.CompareAndSwap(false, true) {
@@ -218,7 +218,7 @@ func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime
 		}
 		return nil
 	})
-	if _, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.ID{}); err != nil {
+	if _, err := rt.Stream(testStream).Group("g").Seek(testContext(t), evtid.ID{}); err != nil {
 		t.Fatal(err)
 	}
 	return rt
@@ -227,43 +227,43 @@ func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime
 // A group that was paused during a seek stays paused after it.
 func TestPauseDuringASeekOutlivesIt(t *testing.T) {
 	t.Parallel()
-	rt := seeking(t, func(rt *runtime.Runtime) {
-		if err := rt.Stream(sq).Group("g").Pause(bounded(t)); err != nil {
+	rt := seekWithHook(t, func(rt *runtime.Runtime) {
+		if err := rt.Stream(testStream).Group("g").Pause(testContext(t)); err != nil {
 			t.Error(err)
 		}
 	})
 	if s := rt.Consumers()[0].Stats(); !s.Paused {
 		t.Error("the seek has ended the pause")
 	}
-	if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
+	if err := rt.Stream(testStream).Group("g").Resume(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	wait.For(t, "the member works again", func() bool { return rt.Health().OK() })
+	wait.For(t, "the consumer works again", func() bool { return rt.Health().OK() })
 }
 
 // Consumers stay paused until the seek ends, even if Resume is called or another seek ends first.
-func TestMembersStayPausedDuringASeek(t *testing.T) {
+func TestConsumersStayPausedDuringASeek(t *testing.T) {
 	t.Parallel()
-	rt := seeking(t, func(rt *runtime.Runtime) {
-		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
+	rt := seekWithHook(t, func(rt *runtime.Runtime) {
+		if err := rt.Stream(testStream).Group("g").Resume(testContext(t)); err != nil {
 			t.Error(err)
 		}
 		if s := rt.Consumers()[0].Stats(); !s.Paused {
 			t.Error("Resume has ended the pause of the seek")
 		}
-		if _, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.Max); err != nil {
+		if _, err := rt.Stream(testStream).Group("g").Seek(testContext(t), evtid.Max); err != nil {
 			t.Error(err)
 		}
 		if s := rt.Consumers()[0].Stats(); !s.Paused {
 			t.Error("another seek has ended the pause of the first")
 		}
 	})
-	wait.For(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
+	wait.For(t, "the consumer works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
 }
 
 // startWithBlockedHandler starts a runtime with a consumer whose handler blocks until the test
 // ends.
-func atWork(t *testing.T) *runtime.Runtime {
+func startWithBlockedHandler(t *testing.T) *runtime.Runtime {
 	t.Helper()
 	running, release := make(chan struct{}), make(chan struct{})
 	rt := start(t, fixture.Process{
@@ -284,14 +284,14 @@ func atWork(t *testing.T) *runtime.Runtime {
 	return rt
 }
 
-// Pause fails if Resume is called before the members have paused.
+// Pause fails if Resume is called before the consumers have paused.
 func TestResumeEndsAPauseThatWaits(t *testing.T) {
 	t.Parallel()
-	rt := atWork(t)
+	rt := startWithBlockedHandler(t)
 	paused := make(chan error, 1)
-	go func() { paused <- rt.Stream(sq).Group("g").Pause(bounded(t)) }()
+	go func() { paused <- rt.Stream(testStream).Group("g").Pause(testContext(t)) }()
 	wait.For(t, "Pause to return", func() bool {
-		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
+		if err := rt.Stream(testStream).Group("g").Resume(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 		return len(paused) > 0
@@ -302,7 +302,7 @@ func TestResumeEndsAPauseThatWaits(t *testing.T) {
 }
 
 // The paused flag is stored in Redis, so a consumer must follow a change made by any process.
-func TestPauseEverywhere(t *testing.T) {
+func TestPauseReachesOtherProcesses(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
@@ -327,7 +327,7 @@ func TestPauseEverywhere(t *testing.T) {
 
 // writeAndStop appends and archives n records, trims Redis to the newest five, and stops the
 // writer. No process remains that could publish the watermark again.
-func wroteAndStopped(t *testing.T, n int) (*redistest.Server, *archivetest.Memory, []evtid.ID) {
+func writeAndStop(t *testing.T, n int) (*redistest.Server, *archivetest.Memory, []evtid.ID) {
 	t.Helper()
 	srv, arch := redistest.Start(t), archivetest.NewMemory()
 	rt := start(t, fixture.Process{
@@ -338,10 +338,10 @@ func wroteAndStopped(t *testing.T, n int) (*redistest.Server, *archivetest.Memor
 	})
 	log := rt.Stream("q/s")
 	ids := appendN(t, log, n)
-	if err := log.ArchiveAndTrim(bounded(t)); err != nil {
+	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	if err := rt.Stop(bounded(t)); err != nil {
+	if err := rt.Stop(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	return srv, arch, ids
@@ -349,7 +349,7 @@ func wroteAndStopped(t *testing.T, n int) (*redistest.Server, *archivetest.Memor
 
 // startAndConsume starts a read-only runtime with one consumer, and waits until it has handled n
 // records.
-func consumes(t *testing.T, srv *redistest.Server, arch *archivetest.Memory, l *recorder, n int) *runtime.Runtime {
+func startAndConsume(t *testing.T, srv *redistest.Server, arch *archivetest.Memory, l *recorder, n int) *runtime.Runtime {
 	t.Helper()
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
@@ -360,18 +360,18 @@ func consumes(t *testing.T, srv *redistest.Server, arch *archivetest.Memory, l *
 		}},
 	})
 	wait.For(t, "all are handled", func() bool { return l.count() == n })
-	if err := rt.Drain(bounded(t)); err != nil {
+	if err := rt.Drain(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	return rt
 }
 
-func TestSeekToTheHead(t *testing.T) {
+func TestSeekToStartRedeliversArchivedRecords(t *testing.T) {
 	t.Parallel()
-	srv, arch, _ := wroteAndStopped(t, 20)
+	srv, arch, _ := writeAndStop(t, 20)
 	var l recorder
-	rt := consumes(t, srv, arch, &l, 20)
-	r, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.ID{})
+	rt := startAndConsume(t, srv, arch, &l, 20)
+	r, err := rt.Stream(testStream).Group("g").Seek(testContext(t), evtid.ID{})
 	if err != nil || r.RedeliveredRecords != 20 || !r.Exact {
 		t.Fatalf("Seek: %+v, %v; want 20 repeated", r, err)
 	}
@@ -379,25 +379,25 @@ func TestSeekToTheHead(t *testing.T) {
 }
 
 // The lag of a group that has been deleted is unknown, and Why says so.
-func TestLagOfAGroupThatIsGone(t *testing.T) {
+func TestLagOfDeletedGroupIsUnknown(t *testing.T) {
 	t.Parallel()
-	srv, arch, _ := wroteAndStopped(t, 3)
+	srv, arch, _ := writeAndStop(t, 3)
 	var l recorder
-	rt := consumes(t, srv, arch, &l, 3)
-	if err := rt.Stream(sq).Group("g").Pause(bounded(t)); err != nil {
+	rt := startAndConsume(t, srv, arch, &l, 3)
+	if err := rt.Stream(testStream).Group("g").Pause(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	srv.Do("DEL", sq.Key()) // keeps the paused flag, so that the consumer does not recreate the group
-	lags, err := rt.Stream(sq).Admin().Lags(bounded(t))
+	srv.Do("DEL", testStream.Key()) // keeps the paused flag, so that the consumer does not recreate the group
+	lags, err := rt.Stream(testStream).Admin().Lags(testContext(t))
 	if err != nil || len(lags) != 1 || lags[0].Exact || !strings.Contains(lags[0].Why, "does not exist") {
 		t.Errorf("%+v, %v", lags, err)
 	}
 }
 
 // openRedisLog returns direct access to the stream q/s in Redis, without a runtime.
-func liveLog(t *testing.T, srv *redistest.Server) *redislog.Log {
+func openRedisLog(t *testing.T, srv *redistest.Server) *redislog.Log {
 	t.Helper()
-	client, err := redislog.Open(bounded(t), redislog.Config{URL: srv.URL()})
+	client, err := redislog.Open(testContext(t), redislog.Config{URL: srv.URL()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -408,9 +408,9 @@ func liveLog(t *testing.T, srv *redistest.Server) *redislog.Log {
 
 func TestLagCountsWhatOnlyTheArchiveHas(t *testing.T) {
 	t.Parallel()
-	srv, arch, ids := wroteAndStopped(t, 20)
-	ctx := bounded(t)
-	log := liveLog(t, srv)
+	srv, arch, ids := writeAndStop(t, 20)
+	ctx := testContext(t)
+	log := openRedisLog(t, srv)
 	key := log.Stream()
 	lagOf := func(what string, arch archive.Archive) runtime.Lag {
 		t.Helper()
@@ -445,45 +445,45 @@ func TestLagCountsWhatOnlyTheArchiveHas(t *testing.T) {
 
 // A process without the archive can also move a group. Its report counts only the records in Redis,
 // and is marked as inexact.
-func TestSeekToTheHeadWithoutTheArchive(t *testing.T) {
+func TestSeekWithoutArchiveReportsInexactCount(t *testing.T) {
 	t.Parallel()
-	srv, arch, _ := wroteAndStopped(t, 20)
+	srv, arch, _ := writeAndStop(t, 20)
 	var l recorder
-	rt := consumes(t, srv, arch, &l, 20)
+	rt := startAndConsume(t, srv, arch, &l, 20)
 	g := readOnly(t, srv, nil).Group("g")
 	for _, dry := range []bool{true, false} {
 		seek := g.Seek
 		if dry {
 			seek = g.PlanSeek
 		}
-		r, err := seek(bounded(t), evtid.ID{})
+		r, err := seek(testContext(t), evtid.ID{})
 		if err != nil || r.RedeliveredRecords != 5 || r.Exact || r.Done == dry {
 			t.Errorf("dry %v: %+v, %v; want 5 repeated or more", dry, r, err)
 		}
 	}
 	wait.For(t, "all are handled again", func() bool { return l.count() == 40 })
-	if err := rt.Drain(bounded(t)); err != nil {
+	if err := rt.Drain(testContext(t)); err != nil {
 		t.Error(err)
 	}
 }
 
 // Without an archive, trimmed records are lost to a group before any seek, so a seek does not
 // count them as skipped.
-func TestSeekOverWhatWasTrimmed(t *testing.T) {
+func TestSeekDoesNotCountLostRecordsAsSkipped(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.Keep{Last: 5, Exact: true}}},
 	})
-	if _, err := liveLog(t, srv).Group("late").Create(bounded(t), redislog.Oldest()); err != nil {
+	if _, err := openRedisLog(t, srv).Group("late").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	log := rt.Stream("q/s")
 	ids := appendN(t, log, 20)
-	if err := log.ArchiveAndTrim(bounded(t)); err != nil {
+	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	r, err := rt.Stream(sq).Group("late").PlanSeek(bounded(t), evtid.Max)
+	r, err := rt.Stream(testStream).Group("late").PlanSeek(testContext(t), evtid.Max)
 	if err != nil || r.SkippedRecords != 5 || !r.Exact || r.From != ids[14] {
 		t.Errorf("to the end: %+v, %v; want 5 skipped", r, err)
 	}

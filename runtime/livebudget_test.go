@@ -16,7 +16,7 @@ func TestFollowedStreamsShareOneBudget(t *testing.T) {
 	streams := make([]*liveStream, 200)
 	for i := range streams {
 		streams[i] = newLiveStream(&budget)
-		streams[i].reset(at(5))
+		streams[i].reset(nthID(5))
 		streams[i].add(records, staleness.Token{})
 	}
 	total := 0
@@ -26,10 +26,10 @@ func TestFollowedStreamsShareOneBudget(t *testing.T) {
 	if total > liveBudgetBytes || len(streams[199].records) != len(records) {
 		t.Errorf("%d bytes are buffered, and the newest stream has %d records", total, len(streams[199].records))
 	}
-	if streams[0].viewAfter(at(8)).covered {
+	if streams[0].viewAfter(nthID(8)).covered {
 		t.Error("a follower would skip an evicted record")
 	}
-	if !streams[0].viewAfter(at(9)).covered {
+	if !streams[0].viewAfter(nthID(9)).covered {
 		t.Error("a follower that is up to date has to read the log")
 	}
 }
@@ -38,14 +38,14 @@ func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
 	t.Parallel()
 	var budget liveBudget
 	s := newLiveStream(&budget)
-	s.reset(at(5))
+	s.reset(nthID(5))
 	value := evtlog.F("v", strings.Repeat("x", 100_000))
 	var leaves []func()
 	for n := range uint64(1000) {
 		key := strconv.FormatUint(n, 10)
 		_, leave := s.joinKey(key)
 		leaves = append(leaves, leave)
-		s.add([]evtlog.Record{{ID: at(6 + n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), value}}}, staleness.Token{})
+		s.add([]evtlog.Record{{ID: nthID(6 + n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), value}}}, staleness.Token{})
 	}
 	total := s.bytes
 	for _, child := range s.keys {
@@ -57,7 +57,7 @@ func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
 	for _, leave := range leaves {
 		leave()
 	}
-	s.reset(at(2000))
+	s.reset(nthID(2000))
 	if budget.bytes != 0 || budget.order.Len() != 0 {
 		t.Errorf("%d buffers still use %d bytes of the budget", budget.order.Len(), budget.bytes)
 	}

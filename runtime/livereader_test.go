@@ -20,7 +20,7 @@ import (
 
 func liveRecordsOf(from, to uint64, value string) (records []evtlog.Record) {
 	for n := from; n <= to; n++ {
-		records = append(records, evtlog.Record{ID: at(n), Fields: []evtlog.Field{evtlog.F("v", value)}})
+		records = append(records, evtlog.Record{ID: nthID(n), Fields: []evtlog.Field{evtlog.F("v", value)}})
 	}
 	return records
 }
@@ -35,14 +35,14 @@ func changed(v liveView) bool {
 }
 
 // The buffer starts after record 5 and contains records 6 to 9, so it can serve the cursors 5 to 9.
-func TestLiveStreamCovers(t *testing.T) { synctest.Test(t, liveStreamCovers) }
+func TestLiveStreamServesOnlyBufferedRange(t *testing.T) { synctest.Test(t, liveStreamCovers) }
 
 func liveStreamCovers(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
-	if v := s.viewAfter(at(5)); v.running || v.covered {
+	if v := s.viewAfter(nthID(5)); v.running || v.covered {
 		t.Errorf("before it began: %+v", v)
 	}
-	s.reset(at(5))
+	s.reset(nthID(5))
 	s.add(liveRecordsOf(6, 9, "x"), new(staleness.Source).Token())
 	for _, c := range []struct {
 		cursor  uint64
@@ -55,8 +55,8 @@ func liveStreamCovers(t *testing.T) {
 		{cursor: 9, covered: true},
 		{cursor: 10},
 	} {
-		v := s.viewAfter(at(c.cursor))
-		if v.covered != c.covered || len(v.records) != c.records || v.top != at(9) {
+		v := s.viewAfter(nthID(c.cursor))
+		if v.covered != c.covered || len(v.records) != c.records || v.top != nthID(9) {
 			t.Errorf("above %d: covered %t, %d records, top %s", c.cursor, v.covered, len(v.records), v.top)
 		}
 	}
@@ -64,20 +64,20 @@ func liveStreamCovers(t *testing.T) {
 
 func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
-	s.reset(at(5))
+	s.reset(nthID(5))
 	child, leave := s.joinKey("ada")
 	defer leave()
 	s.add(liveRecordsOf(6, 8, "x"), staleness.Token{})
-	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Token{})
-	if v := child.viewAfter(at(5)); v.covered || v.quietTo != at(9).Prev() {
+	s.add([]evtlog.Record{{ID: nthID(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Token{})
+	if v := child.viewAfter(nthID(5)); v.covered || v.quietTo != nthID(9).Prev() {
 		t.Errorf("below a stale record: %+v", v)
 	}
 	s.add(liveRecordsOf(10, 12, "x"), staleness.Token{})
-	s.reset(at(20))
-	if v := child.viewAfter(at(9)); v.quietTo != at(12) {
+	s.reset(nthID(20))
+	if v := child.viewAfter(nthID(9)); v.quietTo != nthID(12) {
 		t.Errorf("after the key's last record: %+v", v)
 	}
-	if v := child.viewAfter(at(5)); !v.quietTo.IsZero() {
+	if v := child.viewAfter(nthID(5)); !v.quietTo.IsZero() {
 		t.Errorf("before the key's last record: %+v", v)
 	}
 }
@@ -85,11 +85,11 @@ func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
 	for what, change := range map[string]func(){
-		"begin": func() { s.reset(at(1)) },
+		"begin": func() { s.reset(nthID(1)) },
 		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Token()) },
 		"fail":  func() { s.fail(errors.New("away")) },
 	} {
-		v := s.viewAfter(at(1))
+		v := s.viewAfter(nthID(1))
 		if changed(v) {
 			t.Errorf("%s: notified before", what)
 		}
@@ -98,41 +98,41 @@ func TestLiveStreamNotifies(t *testing.T) {
 			t.Errorf("%s: not notified", what)
 		}
 	}
-	if v := s.viewAfter(at(1)); v.err == nil {
+	if v := s.viewAfter(nthID(1)); v.err == nil {
 		t.Error("the failure is forgotten")
 	}
 	s.resume()
-	if s.viewAfter(at(1)).err != nil {
+	if s.viewAfter(nthID(1)).err != nil {
 		t.Error("the failure is remembered")
 	}
 }
 
 // The buffer evicts old records at its limits for count and size. Slices that followers already
 // hold must stay intact, and a follower whose cursor was evicted must read the log instead.
-func TestLiveStreamForgets(t *testing.T) { synctest.Test(t, liveStreamForgets) }
+func TestLiveStreamEvictsOldRecords(t *testing.T) { synctest.Test(t, liveStreamForgets) }
 
 func liveStreamForgets(t *testing.T) {
 	for what, value := range map[string]string{"many": "x", "large": strings.Repeat("x", 64<<10)} {
 		s := newLiveStream(new(liveBudget))
-		s.reset(at(0))
-		held := s.viewAfter(at(0))
+		s.reset(nthID(0))
+		held := s.viewAfter(nthID(0))
 		const records = liveRecords + 1
 		for n := uint64(1); n <= records; n++ {
 			s.add(liveRecordsOf(n, n, value), new(staleness.Source).Token())
 			if n == 3 {
-				held = s.viewAfter(at(0))
+				held = s.viewAfter(nthID(0))
 			}
 			if len(s.records) > liveRecords || s.bytes > liveBytes || s.bytes != len(s.records)*(fieldBytes+1+len(value)) {
 				t.Fatalf("%s: %d records, %d bytes", what, len(s.records), s.bytes)
 			}
 		}
-		if s.viewAfter(at(0)).covered {
+		if s.viewAfter(nthID(0)).covered {
 			t.Errorf("%s: nothing was forgotten", what)
 		}
 		if v := s.viewAfter(s.base); !v.covered || len(v.records) != len(s.records) || v.records[0].ID != s.base.Next() {
 			t.Errorf("%s: above the base %s are %d of %d records", what, s.base, len(v.records), len(s.records))
 		}
-		if len(held.records) != 3 || held.records[0].ID != at(1) || held.records[2].ID != at(3) {
+		if len(held.records) != 3 || held.records[0].ID != nthID(1) || held.records[2].ID != nthID(3) {
 			t.Errorf("%s: a follower's records changed: %v", what, held.records)
 		}
 	}
@@ -148,7 +148,7 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followedStream, wr
 	t.Cleanup(func() { _ = client.Close() })
 	log := client.Log("cm/feed")
 	s = &followedStream{liveStream: newLiveStream(new(liveBudget)), redis: log, copies: new(staleness.Source)}
-	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), at(n).Entry(), "id", at(n).String()) }
+	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), nthID(n).Entry(), "id", nthID(n).String()) }
 	write(1)
 	for range 2 { // the first command makes a connection
 		if err := s.check(t.Context()); err != nil {
@@ -160,47 +160,47 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followedStream, wr
 
 // The stream is deleted before the live reader has read record 2, and then receives newer records.
 // The buffer cannot prove that it is complete, so followers must read the log.
-func TestLiveReaderAfterADeletion(t *testing.T) {
+func TestLiveReaderResetsAfterStreamDeletion(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	s, write := liveReaderAtOne(t, srv)
 	write(2)
 	srv.Do("DEL", s.redis.Stream().Key())
 	write(9)
-	if err := s.read(t.Context(), at(9).Entry()); err != nil {
+	if err := s.read(t.Context(), nthID(9).Entry()); err != nil {
 		t.Fatal(err)
 	}
-	if v := s.viewAfter(at(1)); v.covered || v.top != at(9) {
+	if v := s.viewAfter(nthID(1)); v.covered || v.top != nthID(9) {
 		t.Errorf("above 1 the live reader has %d records, up to %s", len(v.records), v.top)
 	}
 	write(10)
-	if err := s.read(t.Context(), at(10).Entry()); err != nil {
+	if err := s.read(t.Context(), nthID(10).Entry()); err != nil {
 		t.Fatal(err)
 	}
-	if v := s.viewAfter(at(9)); !v.covered || len(v.records) != 1 {
+	if v := s.viewAfter(nthID(9)); !v.covered || len(v.records) != 1 {
 		t.Errorf("above 9 the live reader has %d records, want 1", len(v.records))
 	}
 }
 
 // The live reader reconnects to what appears to be a different server, which may have lost records.
 // Followers must therefore read the log instead of the buffer.
-func TestLiveReaderAfterAReconnect(t *testing.T) {
+func TestLiveReaderResetsAfterServerChange(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
 	s, write := liveReaderAtOne(t, srv)
 	write(2)
-	if err := s.read(t.Context(), at(2).Entry()); err != nil || s.top != at(2) {
+	if err := s.read(t.Context(), nthID(2).Entry()); err != nil || s.top != nthID(2) {
 		t.Fatalf("read up to %s, %v", s.top, err)
 	}
 	srv.Do("DEBUG", "CHANGE-REPL-ID") // makes Redis look like a different server
 	srv.Do("CLIENT", "KILL", "TYPE", "normal")
 	write(9)
 	for range 3 {
-		if err := errors.Join(s.read(t.Context(), at(9).Entry()), s.check(t.Context())); err != nil {
+		if err := errors.Join(s.read(t.Context(), nthID(9).Entry()), s.check(t.Context())); err != nil {
 			t.Log(err) // the connection was closed
 		}
 	}
-	if v := s.viewAfter(at(2)); v.covered || v.top != at(9) {
+	if v := s.viewAfter(nthID(2)); v.covered || v.top != nthID(9) {
 		t.Errorf("above 2 the live reader has %d records, up to %s", len(v.records), v.top)
 	}
 }
@@ -221,22 +221,22 @@ func TestBeyondEnd(t *testing.T) {
 		{what: "created again", cursor: 5, last: 2, want: true},
 		{what: "created again, and already above it", cursor: 5, last: 9},
 	} {
-		if got := beyondEnd(at(c.cursor), at(c.last), at(c.watermark)); got != c.want {
+		if got := beyondEnd(nthID(c.cursor), nthID(c.last), nthID(c.watermark)); got != c.want {
 			t.Errorf("%s: %v, want %v", c.what, got, c.want)
 		}
 	}
 }
 
 // startWithStream starts a Redis server and a runtime, and opens s as q/s.
-func withStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
+func startWithStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
 	srv := redistest.Start(t)
-	rt := onServer(t, srv, s)
+	rt := startOnServer(t, srv, s)
 	return srv, rt, rt.Stream("q/s")
 }
 
-// onServer starts a runtime, and opens s as q/s.
-func onServer(t *testing.T, srv *redistest.Server, s StreamConfig) *Runtime {
+// startOnServer starts a runtime, and opens s as q/s.
+func startOnServer(t *testing.T, srv *redistest.Server, s StreamConfig) *Runtime {
 	t.Helper()
 	rt, err := Start(t.Context(), Config{Redis: Redis{URL: srv.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour}})
 	if err != nil {
@@ -250,7 +250,7 @@ func onServer(t *testing.T, srv *redistest.Server, s StreamConfig) *Runtime {
 	return rt
 }
 
-func appended(t *testing.T, log *Stream) evtid.ID {
+func appendOne(t *testing.T, log *Stream) evtid.ID {
 	t.Helper()
 	id, err := log.Append(t.Context(), evtlog.F("n", "1"))
 	if err != nil {
@@ -263,10 +263,10 @@ func appended(t *testing.T, log *Stream) evtid.ID {
 // records that are appended from now on.
 func TestFollowBeyondTheEnd(t *testing.T) {
 	t.Parallel()
-	srv, _, log := withStream(t, StreamConfig{})
+	srv, _, log := startWithStream(t, StreamConfig{})
 	ctx := wait.Context(t)
-	appended(t, log)
-	cursor := appended(t, log)
+	appendOne(t, log)
+	cursor := appendOne(t, log)
 	srv.Do("DEL", "emq:{q}:stream:s")
 	reported, caughtUp := 0, false
 	var next evtid.ID
@@ -283,7 +283,7 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 			t.Fatal(err)
 		case len(page.Records) == 0:
 			caughtUp = page.UpToDate
-			next = appended(t, log)
+			next = appendOne(t, log)
 			continue
 		}
 		if page.Records[0].ID != next {
@@ -297,10 +297,10 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 }
 
 // A cursor above the newest record immediately causes an error that contains the end of the log.
-func TestFollowNamesTheNewEnd(t *testing.T) {
+func TestFollowReportsTheNewEnd(t *testing.T) {
 	t.Parallel()
-	_, _, log := withStream(t, StreamConfig{})
-	last := appended(t, log)
+	_, _, log := startWithStream(t, StreamConfig{})
+	last := appendOne(t, log)
 	cursor, err := evtid.Make(last.Time().Add(time.Hour).UnixMilli(), 1, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -317,9 +317,9 @@ func TestFollowNamesTheNewEnd(t *testing.T) {
 // The stream was deleted, but everything up to the cursor is archived.
 func TestFollowFromAnArchivedCursor(t *testing.T) {
 	t.Parallel()
-	srv, _, log := withStream(t, StreamConfig{Durability: Commit, Archive: archivetest.NewMemory()})
-	appended(t, log)
-	cursor := appended(t, log)
+	srv, _, log := startWithStream(t, StreamConfig{Durability: Commit, Archive: archivetest.NewMemory()})
+	appendOne(t, log)
+	cursor := appendOne(t, log)
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -334,12 +334,12 @@ func TestFollowFromAnArchivedCursor(t *testing.T) {
 
 // A follower that starts at a record which another process has just appended must not receive a
 // BeyondEndError.
-func TestFollowRightBehindAnAppend(t *testing.T) {
+func TestFollowAcceptsCursorOfFreshAppend(t *testing.T) {
 	t.Parallel()
-	srv, _, log := withStream(t, StreamConfig{})
-	other := onServer(t, srv, StreamConfig{ReadOnly: true})
+	srv, _, log := startWithStream(t, StreamConfig{})
+	other := startOnServer(t, srv, StreamConfig{ReadOnly: true})
 	for range 200 {
-		for page, err := range FollowPages(t.Context(), other.Stream("q/s"), appended(t, log)) {
+		for page, err := range FollowPages(t.Context(), other.Stream("q/s"), appendOne(t, log)) {
 			if err != nil || !page.UpToDate {
 				t.Fatalf("%+v, %v; want to be up to date", page, err)
 			}
@@ -353,7 +353,7 @@ func TestFollowRightBehindAnAppend(t *testing.T) {
 func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := withStream(t, StreamConfig{Retention: evtlog.KeepLast(1), Archive: store})
+	_, rt, log := startWithStream(t, StreamConfig{Retention: evtlog.KeepLast(1), Archive: store})
 	appendSized(t, log, 2, 1) // only the archive has the first one
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
@@ -377,7 +377,7 @@ func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 func TestFollowAfterAFailover(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
-	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true})
+	rt := startOnServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true})
 	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	log := rt.Stream("q/s")

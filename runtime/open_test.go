@@ -31,8 +31,8 @@ import (
 func readOnly(t *testing.T, srv *redistest.Server, store archive.Archive) *runtime.Stream {
 	t.Helper()
 	return start(t, fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: sq, ReadOnly: true, Archive: store}},
-	}).Stream(sq)
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, ReadOnly: true, Archive: store}},
+	}).Stream(testStream)
 }
 
 // useOnce opens a stream, waits until a consumer has handled a record, and closes the stream while
@@ -74,7 +74,7 @@ func openAndClose(t *testing.T, streams int) {
 	const workers, pool = 25, 4
 	srv, store := redistest.Start(t), archivetest.NewMemory()
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL(), PoolSize: pool}, Logger: slog.New(slog.DiscardHandler)})
-	if err := useOnce(wait.Context(t), rt, runtime.StreamConfig{Name: sq}, false); err != nil {
+	if err := useOnce(wait.Context(t), rt, runtime.StreamConfig{Name: testStream}, false); err != nil {
 		t.Fatal(err)
 	}
 	before, components := goleak.IgnoreCurrent(), len(rt.Health().Components)
@@ -104,7 +104,7 @@ func openAndClose(t *testing.T, streams int) {
 func TestCloseArchivesAndTheStreamOpensAgain(t *testing.T) {
 	t.Parallel()
 	ctx, rt := wait.Context(t), evtlogtest.Start(t, runtime.Config{})
-	cfg := runtime.StreamConfig{Name: sq, Archive: archivetest.NewMemory(), Durability: runtime.Batch(1000)}
+	cfg := runtime.StreamConfig{Name: testStream, Archive: archivetest.NewMemory(), Durability: runtime.Batch(1000)}
 	old := evtlogtest.Open(t, rt, cfg)
 	id := appendN(t, old, 1)[0]
 	for range old.Follow(ctx, evtid.ID{}) { // Close ends it
@@ -113,7 +113,7 @@ func TestCloseArchivesAndTheStreamOpensAgain(t *testing.T) {
 		}
 	}
 	s := evtlogtest.Open(t, rt, cfg)
-	if w, err := s.Admin().Watermark(ctx); w != id || old.Close(ctx) != nil || rt.Stream(sq) != s {
+	if w, err := s.Admin().Watermark(ctx); w != id || old.Close(ctx) != nil || rt.Stream(testStream) != s {
 		t.Errorf("the watermark is %s, %v; or a second Close has hit the new handle", w, err)
 	}
 	_, appendErr := old.Append(ctx)
@@ -125,7 +125,7 @@ func TestCloseArchivesAndTheStreamOpensAgain(t *testing.T) {
 func TestDeletedGroupBeginsAgain(t *testing.T) {
 	t.Parallel()
 	ctx, rt := wait.Context(t), evtlogtest.Start(t, runtime.Config{})
-	g := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: sq}).Group("g")
+	g := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: testStream}).Group("g")
 	appendN(t, g.Stream(), 3)
 	for range 2 {
 		var l recorder
@@ -140,7 +140,7 @@ func TestDeletedGroupBeginsAgain(t *testing.T) {
 
 func TestReadOnlyOpenChangesNothing(t *testing.T) {
 	t.Parallel()
-	srv, store, _ := wroteAndStopped(t, 20)
+	srv, store, _ := writeAndStop(t, 20)
 	changes := func() string {
 		return regexp.MustCompile(`rdb_changes\w+:\d+`).FindString(srv.Do("INFO", "persistence"))
 	}
@@ -155,11 +155,11 @@ func TestReadOnlyOpenChangesNothing(t *testing.T) {
 // first archived record on, and can neither append to it nor trim it.
 func TestReadOnlyStream(t *testing.T) {
 	t.Parallel()
-	srv, arch, ids := wroteAndStopped(t, 20)
+	srv, arch, ids := writeAndStop(t, 20)
 	reader := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true, Archive: arch}},
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	log := reader.Stream("q/s")
 	var read []evtid.ID
 	for rec, err := range log.Read(ctx, evtlog.Window{}) {
@@ -205,7 +205,7 @@ func TestReadOnlyStream(t *testing.T) {
 	if s := log.Admin().Stats(); s != (runtime.AppendStats{}) {
 		t.Errorf("it counts %+v", s)
 	}
-	if lags, err := reader.Stream(sq).Admin().Lags(ctx); err != nil || len(lags) != 0 {
+	if lags, err := reader.Stream(testStream).Admin().Lags(ctx); err != nil || len(lags) != 0 {
 		t.Errorf("lag %+v, %v", lags, err)
 	}
 	if !reader.Health().OK() {
@@ -214,9 +214,9 @@ func TestReadOnlyStream(t *testing.T) {
 }
 
 // A consumer must receive trimmed records from the archive even if no writer is running.
-func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
+func TestConsumerOfReadOnlyStreamCatchesUpFromArchive(t *testing.T) {
 	t.Parallel()
-	srv, arch, _ := wroteAndStopped(t, 20)
+	srv, arch, _ := writeAndStop(t, 20)
 	var l recorder
 	start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true, Archive: arch}},
@@ -229,7 +229,7 @@ func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
 }
 
 // firstError iterates over seq and returns its first error, or nil.
-func drained[T any](seq iter.Seq2[T, error]) (err error) {
+func firstError[T any](seq iter.Seq2[T, error]) (err error) {
 	for _, err = range seq {
 		if err != nil {
 			return err
@@ -238,10 +238,10 @@ func drained[T any](seq iter.Seq2[T, error]) (err error) {
 	return err
 }
 
-func TestStoppedIsSaid(t *testing.T) {
+func TestCallsAfterStopReturnErrStopped(t *testing.T) {
 	t.Parallel()
-	rt, log, ids := archived(t, 3, func(context.Context, evtlog.Delivery) error { return nil })
-	ctx := bounded(t)
+	rt, log, ids := startWithArchivedRecords(t, 3, func(context.Context, evtlog.Delivery) error { return nil })
+	ctx := testContext(t)
 	if err := rt.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -249,16 +249,16 @@ func TestStoppedIsSaid(t *testing.T) {
 	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}}...)
 	_, errAnnounce := log.Announce(ctx, "e")
 	_, errInfo := log.Admin().Info(ctx)
-	_, errLag := rt.Stream(sq).Admin().Lags(ctx)
-	_, errSeek := rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
+	_, errLag := rt.Stream(testStream).Admin().Lags(ctx)
+	_, errSeek := rt.Stream(testStream).Group("g").PlanSeek(ctx, evtid.ID{})
 	_, errSubscribe := rt.Subscribe(ctx, "q")
 	_, errPublish := rt.Publish(ctx, "q", evtlog.Announcement{Event: "e", Job: job})
 	for what, err := range map[string]error{
 		"Append": errAppend, "AppendBatch": errBatch, "Announce": errAnnounce, "Info": errInfo,
 		"Lag": errLag, "Seek": errSeek, "Subscribe": errSubscribe, "Publish": errPublish,
-		"Resolve": log.Resolve(ctx, ids[0]), "ArchiveAndTrim": log.ArchiveAndTrim(ctx), "Drain": rt.Drain(ctx), "Pause": rt.Stream(sq).Group("g").Pause(ctx),
-		"Read":   drained(log.Read(ctx, evtlog.Window{})),
-		"Follow": drained(log.Follow(ctx, evtid.ID{})),
+		"Resolve": log.Resolve(ctx, ids[0]), "ArchiveAndTrim": log.ArchiveAndTrim(ctx), "Drain": rt.Drain(ctx), "Pause": rt.Stream(testStream).Group("g").Pause(ctx),
+		"Read":   firstError(log.Read(ctx, evtlog.Window{})),
+		"Follow": firstError(log.Follow(ctx, evtid.ID{})),
 	} {
 		if !errors.Is(err, evtlog.ErrStopped) {
 			t.Errorf("%s: %v", what, err)
@@ -266,12 +266,12 @@ func TestStoppedIsSaid(t *testing.T) {
 	}
 }
 
-func TestResolveOfNothing(t *testing.T) {
+func TestResolveRejectsZeroID(t *testing.T) {
 	t.Parallel()
-	_, log, _ := archived(t, 1, func(context.Context, evtlog.Delivery) error { return nil })
+	_, log, _ := startWithArchivedRecords(t, 1, func(context.Context, evtlog.Delivery) error { return nil })
 	var rejected *evtid.ParseError
-	if err := log.Resolve(bounded(t), evtid.ID{}); !errors.As(err, &rejected) || !errors.Is(err, evtid.ErrMalformed) {
-		t.Errorf("Resolve of the zero id: %v", err)
+	if err := log.Resolve(testContext(t), evtid.ID{}); !errors.As(err, &rejected) || !errors.Is(err, evtid.ErrMalformed) {
+		t.Errorf("Resolve of the zero ID: %v", err)
 	}
 }
 

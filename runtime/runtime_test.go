@@ -33,11 +33,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const job = "JOB0KHTOWnGLuC"
 
-var bounded = wait.Context
+var testContext = wait.Context
 
 func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
-	rt, err := fixture.StartForTest(bounded(t), cfg)
+	rt, err := fixture.StartForTest(testContext(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,13 +49,13 @@ func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	return rt
 }
 
-func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
+func TestAnnouncePublishesAndStoresRecord(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	log := rt.Stream("q/s")
 	events, err := rt.Subscribe(ctx, "q")
 	if err != nil {
@@ -115,17 +115,17 @@ func TestPublishRefusesABadJob(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
-	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "e", Job: "nope"})
+	_, err := rt.Publish(testContext(t), "q", evtlog.Announcement{Event: "e", Job: "nope"})
 	if !errors.Is(err, evtid.ErrMalformed) || !strings.Contains(err.Error(), "set Job") {
 		t.Errorf("error %v", err)
 	}
 }
 
-func TestSubscriptionComesBack(t *testing.T) {
+func TestSubscriptionReconnects(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	events, err := rt.Subscribe(ctx, "q")
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +190,7 @@ func TestDrainAndStop(t *testing.T) {
 			},
 		}},
 	})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	work := rt.Stream("q/work")
 	feedLog = rt.Stream("q/feed")
 	for range 100 {
@@ -216,7 +216,7 @@ func TestDrainAndStop(t *testing.T) {
 	}
 	w, err := feedLog.Admin().Watermark(ctx)
 	if err != nil || info.Length != 5 || w != info.Last {
-		t.Errorf("after ArchiveAndTrim %d records are live and the archive reaches %s of %s (%v)", info.Length, w, info.Last, err)
+		t.Errorf("after ArchiveAndTrim %d records are in Redis and the archive reaches %s of %s (%v)", info.Length, w, info.Last, err)
 	}
 	read := 0
 	for _, err := range feedLog.Read(ctx, evtlog.Window{}) {
@@ -264,7 +264,7 @@ func TestCancelReachesTheHandler(t *testing.T) {
 		}},
 	})
 	log := rt.Stream("q/s")
-	if _, err := log.Append(bounded(t)); err != nil {
+	if _, err := log.Append(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	id := <-running
@@ -326,7 +326,7 @@ func TestTwoRuntimesInOneProcess(t *testing.T) {
 			Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: evtlog.StreamName("q" + "/" + name)}},
 		})
 		log := rt.Stream(evtlog.StreamName("q" + "/" + name))
-		if _, err := log.Append(bounded(t)); err != nil {
+		if _, err := log.Append(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -337,7 +337,7 @@ func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
 	})
-	ctx, log := bounded(t), rt.Stream("q/s")
+	ctx, log := testContext(t), rt.Stream("q/s")
 	for _, fields := range [][]evtlog.Field{
 		{evtlog.F("data", "1"), evtlog.F("data", "2")},
 		{evtlog.F("key", "ada"), evtlog.F("key", "bob")},
@@ -359,10 +359,10 @@ func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
 	}
 }
 
-// startForPrograms returns a runtime with the stream q/s. The test checks the error of Stop itself.
-func startForPrograms(t *testing.T, policy supervise.Policy) *runtime.Runtime {
+// startForTasks returns a runtime with the stream q/s. The test checks the error of Stop itself.
+func startForTasks(t *testing.T, policy supervise.Policy) *runtime.Runtime {
 	t.Helper()
-	rt, err := fixture.StartForTest(bounded(t), fixture.Process{
+	rt, err := fixture.StartForTest(testContext(t), fixture.Process{
 		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}}, Supervision: policy,
 	})
 	if err != nil {
@@ -381,7 +381,7 @@ func mustGo(t *testing.T, rt *runtime.Runtime, name string, run func(context.Con
 
 // taskComponent returns the component of a supervised task, or the zero value if Health does not
 // list it.
-func program(rt *runtime.Runtime, name string) runtime.Component {
+func taskComponent(rt *runtime.Runtime, name string) runtime.Component {
 	for _, c := range rt.Health().Components {
 		if c.Path == "task/"+name {
 			return c
@@ -395,11 +395,11 @@ func untilStop(ctx context.Context) error {
 	return ctx.Err()
 }
 
-var restartAtOnce = supervise.Policy{Min: time.Microsecond, Max: time.Microsecond, MaxRestarts: 2, Within: time.Hour, Healthy: time.Hour}
+var restartImmediately = supervise.Policy{Min: time.Microsecond, Max: time.Microsecond, MaxRestarts: 2, Within: time.Hour, Healthy: time.Hour}
 
-func TestAProgramIsRestartedAfterAnErrorAPanicAndGoexit(t *testing.T) {
+func TestTaskIsRestartedAfterAnErrorAPanicAndGoexit(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	var contexts []context.Context
 	running := make(chan struct{})
 	mustGo(t, rt, "relay", func(ctx context.Context) error {
@@ -416,39 +416,39 @@ func TestAProgramIsRestartedAfterAnErrorAPanicAndGoexit(t *testing.T) {
 		return untilStop(ctx)
 	})
 	wait.Receive(t, "the sixth call", running)
-	if c := program(rt, "relay"); c.State != notice.Ready || c.Restarts != 5 {
+	if c := taskComponent(rt, "relay"); c.State != notice.Ready || c.Restarts != 5 {
 		t.Errorf("the program is %+v", c)
 	}
 	if i := slices.IndexFunc(contexts, func(ctx context.Context) bool { return ctx.Err() == nil }); i != 5 {
 		t.Errorf("the first context that has not ended is that of call %d", i+1)
 	}
-	if err := rt.Stop(bounded(t)); err != nil {
+	if err := rt.Stop(testContext(t)); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestAProgramIsDegradedDuringItsPauseAndStopDoesNotWaitForThat(t *testing.T) {
+func TestTaskInBackoffIsDegradedAndDoesNotDelayStop(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, supervise.Policy{Min: 100_000 * time.Hour})
+	rt := startForTasks(t, supervise.Policy{Min: 100_000 * time.Hour})
 	mustGo(t, rt, "relay", func(context.Context) error { return io.EOF })
-	wait.For(t, "the pause", func() bool { return program(rt, "relay").State == notice.Degraded })
-	if c := program(rt, "relay"); !errors.Is(c.Err, io.EOF) || rt.Health().OK() {
+	wait.For(t, "the pause", func() bool { return taskComponent(rt, "relay").State == notice.Degraded })
+	if c := taskComponent(rt, "relay"); !errors.Is(c.Err, io.EOF) || rt.Health().OK() {
 		t.Errorf("the program is %+v", c)
 	}
-	if err := rt.Stop(bounded(t)); err != nil {
+	if err := rt.Stop(testContext(t)); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestAProgramThatAlwaysPanicsIsFailedAndTheRestContinues(t *testing.T) {
+func TestTaskThatAlwaysPanicsIsFailedAndTheRestContinues(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	mustGo(t, rt, "bug", func(context.Context) error { panic("a bug") })
 	wait.For(t, "the failure", func() bool { return rt.Health().State == notice.Failed })
-	if c := program(rt, "bug"); c.State != notice.Failed || c.Restarts != 2 || !strings.Contains(c.Err.Error(), "a bug") {
+	if c := taskComponent(rt, "bug"); c.State != notice.Failed || c.Restarts != 2 || !strings.Contains(c.Err.Error(), "a bug") {
 		t.Errorf("the program is %+v", c)
 	}
-	if _, err := rt.Stream("q/s").Append(bounded(t), evtlog.F("n", "1")); err != nil {
+	if _, err := rt.Stream("q/s").Append(testContext(t), evtlog.F("n", "1")); err != nil {
 		t.Error(err)
 	}
 	if _, rejected := errors.AsType[*evtlog.ConfigError](rt.Go("bug", untilStop)); !rejected {
@@ -456,9 +456,9 @@ func TestAProgramThatAlwaysPanicsIsFailedAndTheRestContinues(t *testing.T) {
 	}
 }
 
-func TestAProgramThatIsDoneFreesItsNameAndNeverShowsAsStopped(t *testing.T) {
+func TestTaskThatIsDoneFreesItsNameAndNeverShowsAsStopped(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	var calls atomic.Int64
 	const rounds = 20
 	for range rounds {
@@ -468,22 +468,22 @@ func TestAProgramThatIsDoneFreesItsNameAndNeverShowsAsStopped(t *testing.T) {
 			context.AfterFunc(ctx, func() { close(ended) })
 			return nil
 		})
-		if c := program(rt, "once"); c.Path != "" && c.State != notice.Ready {
+		if c := taskComponent(rt, "once"); c.Path != "" && c.State != notice.Ready {
 			t.Errorf("the program is %+v", c)
 		}
 		wait.Receive(t, "the end of the context", ended)
-		if c := program(rt, "once"); c.Path != "" {
+		if c := taskComponent(rt, "once"); c.Path != "" {
 			t.Fatalf("the program is still listed: %+v", c)
 		}
 	}
-	if err := rt.Stop(bounded(t)); err != nil || calls.Load() != rounds {
+	if err := rt.Stop(testContext(t)); err != nil || calls.Load() != rounds {
 		t.Errorf("%d calls; stop: %v", calls.Load(), err)
 	}
 }
 
 func TestGoRejectsABadNameAndAStoppedRuntime(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	mustGo(t, rt, "taken", untilStop)
 	never := func(context.Context) error {
 		t.Error("a rejected program runs")
@@ -494,7 +494,7 @@ func TestGoRejectsABadNameAndAStoppedRuntime(t *testing.T) {
 			t.Errorf("%v; want a ConfigError", err)
 		}
 	}
-	if err := rt.Stop(bounded(t)); err != nil {
+	if err := rt.Stop(testContext(t)); err != nil {
 		t.Error(err)
 	}
 	if err := rt.Go("late", never); !errors.Is(err, evtlog.ErrStopped) {
@@ -502,11 +502,11 @@ func TestGoRejectsABadNameAndAStoppedRuntime(t *testing.T) {
 	}
 }
 
-func TestProgramsStopFirstAndStopReturnsTheirErrors(t *testing.T) {
+func TestTasksStopFirstAndStopReturnsTheirErrors(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	stream, handled := rt.Stream("q/s"), make(chan struct{}, 1)
-	_, err := stream.Group("g").Consume(bounded(t), func(context.Context, evtlog.Delivery) error {
+	_, err := stream.Group("g").Consume(testContext(t), func(context.Context, evtlog.Delivery) error {
 		handled <- struct{}{}
 		return nil
 	}, runtime.ConsumerConfig{})
@@ -524,14 +524,14 @@ func TestProgramsStopFirstAndStopReturnsTheirErrors(t *testing.T) {
 		return io.ErrUnexpectedEOF
 	})
 	wait.Receive(t, "the program", running)
-	if err := rt.Stop(bounded(t)); !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), "task/farewell") {
+	if err := rt.Stop(testContext(t)); !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), "task/farewell") {
 		t.Errorf("stop: %v", err)
 	}
 }
 
-func TestStopNamesAProgramThatIgnoresItsContext(t *testing.T) {
+func TestStopNamesATaskThatIgnoresItsContext(t *testing.T) {
 	t.Parallel()
-	rt := startForPrograms(t, restartAtOnce)
+	rt := startForTasks(t, restartImmediately)
 	running, release := make(chan struct{}), make(chan struct{})
 	defer close(release)
 	mustGo(t, rt, "deaf", func(context.Context) error {
@@ -567,7 +567,7 @@ func defaultLog(t *testing.T, handler evtlog.Handler) (string, error) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	drainErr := rt.Drain(ended)
-	if err := errors.Join(err, rt.Stop(bounded(t))); err != nil {
+	if err := errors.Join(err, rt.Stop(testContext(t))); err != nil {
 		t.Fatal(err)
 	}
 	return out.String(), drainErr
@@ -592,11 +592,11 @@ func TestPanicOfAHandlerIsLoggedByDefault(t *testing.T) {
 func TestConsumeGivesUpWhileAnotherWaitsForRedis(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: sq}}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream}}})
 	srv.Kill()
 	errs, before := make(chan error, 2), len(rt.Health().Components)
 	consume := func(ctx context.Context) {
-		_, err := rt.Stream(sq).Group("g").Consume(ctx, new(recorder).handle, runtime.ConsumerConfig{})
+		_, err := rt.Stream(testStream).Group("g").Consume(ctx, new(recorder).handle, runtime.ConsumerConfig{})
 		errs <- err
 	}
 	go consume(t.Context())
@@ -614,15 +614,15 @@ func TestPanicOfOneObserverHidesNothingFromOthers(t *testing.T) {
 	rt := evtlogtest.Start(t, runtime.Config{Observer: func(notice.Notice) { panic("observer") }})
 	var seen atomic.Bool
 	rt.Observe(func(notice.Notice) { seen.Store(len(rt.Health().Components) > 0) })
-	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: sq})
+	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: testStream})
 	if !seen.Load() {
 		t.Error("the second observer got no event")
 	}
 }
 
-func TestHealthRecoversWhileAGroupStaysLate(t *testing.T) {
+func TestHealthRecoversWhileGroupStillLags(t *testing.T) {
 	t.Parallel()
-	srv, store, _ := wroteAndStopped(t, 20)
+	srv, store, _ := writeAndStop(t, 20)
 	member := evtlogtest.Consume(t, readOnly(t, srv, nil).Group("g"), new(recorder).handle, runtime.ConsumerConfig{})
 	if err := member.Stop(wait.Context(t)); err != nil {
 		t.Fatal(err)
@@ -630,7 +630,7 @@ func TestHealthRecoversWhileAGroupStaysLate(t *testing.T) {
 	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("away") })
 	var degraded atomic.Bool
 	rt := start(t, fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: sq, Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, Archive: store}},
 		Observer: func(e notice.Notice) {
 			if s, ok := e.(notice.StateChanged); ok && s.Component == "stream/q/s/catchup" && s.State == notice.Degraded {
 				degraded.Store(true)

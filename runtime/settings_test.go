@@ -49,7 +49,7 @@ func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer)
 
 // An unsafe eviction policy that is set at run time is reported once, and once more when it is
 // corrected.
-func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
+func TestEvictionPolicyChangeIsReported(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb")
 	notices := make(chan notice.ServerWarning, 100)
@@ -92,7 +92,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 }
 
 // A hosted server may reject CONFIG. Its eviction policy is read from INFO.
-func TestPolicyWithoutConfig(t *testing.T) {
+func TestEvictionPolicyIsReadWithoutCONFIG(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", "")
 	list, err := fastSettings(t, srv, nil).servers(t.Context())
@@ -121,7 +121,7 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 	}
 }
 
-func TestSettingsLife(t *testing.T) {
+func TestSettingsCheckerStartsAndStops(t *testing.T) {
 	srv := redistest.Start(t)
 	supervisetest.StressRunner(t, func() supervise.Spec { return fastSettings(t, srv, nil).spec() })
 }

@@ -30,9 +30,9 @@ import (
 )
 
 const (
-	records = 10_000
-	batch   = 50
-	cuts    = 3
+	records     = 10_000
+	batch       = 50
+	disconnects = 3
 )
 
 // snippet returns the first code block under a heading of docs/clients.md, with the server address
@@ -54,7 +54,7 @@ func snippet(t *testing.T, heading, url string) string {
 	return address.ReplaceAllString(code, url)
 }
 
-func needs(t *testing.T, tool string) {
+func requireTool(t *testing.T, tool string) {
 	t.Helper()
 	if _, err := exec.LookPath(tool); err != nil {
 		t.Fatalf("%s is not installed; scripts/test.sh --tools installs it", tool)
@@ -111,7 +111,7 @@ func (s *site) appendAll(t *testing.T) (ids []evtid.ID) {
 		for _, r := range receipts {
 			ids = append(ids, r.ID)
 		}
-		if n > 0 && n%(records/(cuts+1)) == 0 {
+		if n > 0 && n%(records/(disconnects+1)) == 0 {
 			for _, proxy := range s.proxies {
 				proxy.CutReplies(1000) // 1,000 bytes are more than the headers and less than a batch
 			}
@@ -126,8 +126,8 @@ type client struct {
 	mu   sync.Mutex
 	ids  []string
 	// ended is closed when the program exits. After that, stderr is safe to read.
-	ended    chan struct{}
-	problems bytes.Buffer
+	ended  chan struct{}
+	stderr bytes.Buffer
 }
 
 var idPattern = regexp.MustCompile(`EVT[0-9A-Za-z]{11}`)
@@ -137,7 +137,7 @@ func newClient(name string) *client {
 }
 
 // collectIDs stores the first record ID of each line.
-func (c *client) took(lines string) {
+func (c *client) collectIDs(lines string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for line := range strings.Lines(lines) {
@@ -160,7 +160,7 @@ func (c *client) await(t *testing.T, n int) {
 		select {
 		case <-c.ended:
 			if c.count() < n {
-				t.Fatalf("%s ended after %d of %d records: %s", c.name, c.count(), n, &c.problems)
+				t.Fatalf("%s ended after %d of %d records: %s", c.name, c.count(), n, &c.stderr)
 			}
 		default:
 		}
@@ -173,7 +173,7 @@ func (c *client) run(t *testing.T, dir, name string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Dir = dir
-	cmd.Stderr = &c.problems
+	cmd.Stderr = &c.stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -184,10 +184,10 @@ func (c *client) run(t *testing.T, dir, name string, args ...string) {
 	go func() {
 		defer close(c.ended)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
-			c.took(lines.Text())
+			c.collectIDs(lines.Text())
 		}
 		if err := cmd.Wait(); err != nil {
-			fmt.Fprint(&c.problems, err)
+			fmt.Fprint(&c.stderr, err)
 		}
 	}()
 	t.Cleanup(func() { <-c.ended })
@@ -198,9 +198,9 @@ var npmInstall = sync.OnceValues(func() ([]byte, error) {
 })
 
 // installNodeModules installs the dependencies in package.json unless they are already present.
-func modules(t *testing.T) {
+func installNodeModules(t *testing.T) {
 	t.Helper()
-	needs(t, "npm")
+	requireTool(t, "npm")
 	if out, err := npmInstall(); err != nil {
 		t.Fatalf("npm ci: %v\n%s", err, out)
 	}
@@ -209,7 +209,7 @@ func modules(t *testing.T) {
 // javaScript runs a snippet with Node.js. The script is written to this directory so that Node.js
 // finds node_modules.
 func javaScript(t *testing.T, heading, url string) *client {
-	modules(t)
+	installNodeModules(t)
 	file, err := os.CreateTemp(".", "snippet-*.tmp.mjs")
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ func javaScript(t *testing.T, heading, url string) *client {
 }
 
 func python(t *testing.T, url string) *client {
-	needs(t, "python3")
+	requireTool(t, "python3")
 	c := newClient("Python")
 	c.run(t, t.TempDir(), "python3", "-c", snippet(t, "Python", url))
 	return c
@@ -239,7 +239,7 @@ type page struct {
 }
 
 // logForwardingScript posts the output of console.log to the page's server, in order.
-const reporting = `<!doctype html><script>
+const logForwardingScript = `<!doctype html><script>
 let lines = [], sending = false
 const send = async () => {
   while (lines.length > 0) {
@@ -256,13 +256,13 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
 		var body bytes.Buffer
 		_, _ = body.ReadFrom(r.Body)
-		p.client.took(body.String())
+		p.client.collectIDs(body.String())
 		return
 	}
 	p.client.mu.Lock()
 	defer p.client.mu.Unlock()
 	w.Header().Set("Content-Type", "text/html")
-	fmt.Fprint(w, reporting, p.html)
+	fmt.Fprint(w, logForwardingScript, p.html)
 }
 
 // This test runs the browser, JavaScript and Python snippets while it appends 10,000 records and
@@ -291,13 +291,13 @@ func TestClientsReadEverything(t *testing.T) {
 			t.Errorf("%s has read %d records, not the %d that were appended, in their order", c.name, len(c.ids), len(want))
 		}
 	}
-	t.Logf("%d clients have read %d records, cut off %d times", len(clients), len(want), cuts)
+	t.Logf("%d clients have read %d records, cut off %d times", len(clients), len(want), disconnects)
 }
 
-func TestCurl(t *testing.T) {
+func TestCurlSnippetAppendsAndReads(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
-	needs(t, "curl")
+	requireTool(t, "curl")
 	s := newSite(t)
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "curl", s.url(t))).Output()
 	if err != nil || !strings.Contains(string(out), `"data":{"event":"hello"}`) {
@@ -307,7 +307,7 @@ func TestCurl(t *testing.T) {
 
 // The consumer group snippet must receive every record, even if the record is trimmed from Redis
 // before the snippet reads it.
-func TestConsumerGroup(t *testing.T) {
+func TestConsumerGroupSnippetReceivesTrimmedRecords(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	srv := redistest.Start(t)
@@ -343,6 +343,6 @@ func TestConsumerGroup(t *testing.T) {
 	appendSome(200)
 	member.await(t, len(want))
 	if strings.Join(member.ids, " ") != strings.Join(want, " ") {
-		t.Errorf("the member was given %d records, not the %d that were appended, in their order", len(member.ids), len(want))
+		t.Errorf("the consumer was given %d records, not the %d that were appended, in their order", len(member.ids), len(want))
 	}
 }

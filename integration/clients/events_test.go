@@ -32,7 +32,7 @@ var awkwardEvents = []string{
 // webhooks returns GitHub's example webhook payloads, encoded by JSON.stringify.
 func webhooks(t *testing.T) []string {
 	t.Helper()
-	modules(t)
+	installNodeModules(t)
 	const script = `for (const hook of require("@octokit/webhooks-examples")) for (const e of hook.examples) console.log(JSON.stringify(e))`
 	out, err := exec.CommandContext(t.Context(), "node", "--input-type=commonjs", "-e", script).Output()
 	events := strings.Split(strings.TrimSpace(string(out)), "\n")
@@ -157,7 +157,7 @@ func wantEvents(t *testing.T, what, output string, events []string) {
 	}
 }
 
-func TestRealEventsComeBackTheSame(t *testing.T) {
+func TestRealEventsRoundTripUnchanged(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	events := append(webhooks(t), awkwardEvents...)

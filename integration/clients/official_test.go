@@ -66,11 +66,11 @@ func (s *serveProcess) stop(signal syscall.Signal) {
 	}
 }
 
-// TestTheOfficialClientStoresEachEventOnce runs the snippet for writers, and then testdata/official.js.
-func TestTheOfficialClientStoresEachEventOnce(t *testing.T) {
+// TestOfficialClientStoresEachEventOnce runs the snippet for writers, and then testdata/official.js.
+func TestOfficialClientStoresEachEventOnce(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
-	modules(t)
+	installNodeModules(t)
 	p := buildProgram(t)
 	script, err := os.ReadFile("testdata/official.js")
 	if err != nil {

@@ -50,7 +50,7 @@ func startNginx(t *testing.T, streams, pages string) string {
 	t.Helper()
 	path, _ := exec.LookPath("nginx")
 	path = cmp.Or(path, "/usr/sbin/nginx") // /usr/sbin is often missing from a user's PATH
-	needs(t, path)
+	requireTool(t, path)
 	dir, address := t.TempDir(), redistest.FreeAddr(t)
 	if err := os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, nginxConfig, address, streams, pages), 0o600); err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func startNginx(t *testing.T, streams, pages string) string {
 	wait.For(t, "nginx listens", func() bool {
 		select {
 		case <-nginx.ended:
-			t.Fatalf("nginx ended: %s", &nginx.problems)
+			t.Fatalf("nginx ended: %s", &nginx.stderr)
 		default:
 		}
 		conn, err := net.Dial("tcp", address)
@@ -150,7 +150,7 @@ func (p *page) open(t *testing.T, address, html string) *browser.Page {
 	return tab
 }
 
-// wantExactly waits until the clients have read the ids, each once and in order.
+// wantExactly waits until the clients have read the IDs, each once and in order.
 func wantExactly(t *testing.T, ids []string, clients ...*client) {
 	t.Helper()
 	for _, c := range clients {
@@ -203,7 +203,7 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 
 // sleepingPhoneScript records the page's console errors and defines wake, which immediately fires
 // the page's latest timer of more than a minute.
-const phone = `<script>
+const sleepingPhoneScript = `<script>
 const errors = [], realTimeout = setTimeout
 let wake
 console.error = (...words) => errors.push(words.join(" "))
@@ -243,7 +243,7 @@ func TestPageReportsRecordsTrimmedWhileItSlept(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	t.Cleanup(network.Close)
-	tab := p.open(t, origin, phone+snippet(t, "Browser", network.URL))
+	tab := p.open(t, origin, sleepingPhoneScript+snippet(t, "Browser", network.URL))
 	ids := d.append(1)
 	wantExactly(t, ids, p.client)
 

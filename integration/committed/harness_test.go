@@ -47,7 +47,7 @@ type stallingArchive struct {
 	stalled    chan evtlog.ID // the last record of the stalled write
 	outcome    chan error     // nil lets the write arrive late
 	unreadable atomic.Bool
-	awaited    sync.Map // the ids that reads have waited for
+	awaited    sync.Map // the IDs that reads have waited for
 }
 
 func (a *stallingArchive) Append(ctx context.Context, s evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
@@ -166,7 +166,7 @@ func (b *bank) expectWait(id evtlog.ID, call func(context.Context) error) {
 	b.check(wait.Receive(b.t, "the result", result))
 }
 
-// appendAbove writes a record with an ID above id directly to Redis, as another client would.
+// appendAbove writes a record with an ID above ID directly to Redis, as another client would.
 func (b *bank) appendAbove(id evtlog.ID) evtlog.ID {
 	b.t.Helper()
 	above, err := evtid.Before(id.Time().Add(2 * time.Millisecond))
@@ -177,7 +177,7 @@ func (b *bank) appendAbove(id evtlog.ID) evtlog.ID {
 
 func isPayment(r evtlog.Record) bool { return slices.Contains(r.Fields, payment) }
 
-// archivedPayments archives the stream, and returns the ids of its payments.
+// archivedPayments archives the stream, and returns the IDs of its payments.
 func (b *bank) archivedPayments() (ids []evtlog.ID) {
 	b.t.Helper()
 	wait.For(b.t, "the archiver", func() bool { return b.ArchiveAndTrim(b.t.Context()) == nil })
@@ -207,7 +207,7 @@ func (b *bank) consume(cfg runtime.ConsumerConfig) *runtime.Consumer {
 	return c
 }
 
-// credits returns the ids of the payments that were credited.
+// credits returns the IDs of the payments that were credited.
 func (b *bank) credits() (ids []evtlog.ID) {
 	for id := range b.credited.Range {
 		ids = append(ids, id.(evtlog.ID))

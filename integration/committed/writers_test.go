@@ -50,7 +50,7 @@ func TestRetriedPaymentIsCreditedOnce(t *testing.T) {
 
 // withholdReceipts blocks Redis's replies to appends, so that the publisher cannot learn the
 // outcome. The returned function closes all connections.
-func (b *bank) withholdReceipts() (cut func()) {
+func (b *bank) withholdReceipts() (disconnect func()) {
 	done := make(chan struct{})
 	b.proxy.Rewrite(func(reply []byte) []byte {
 		isEntryID := reply[0] == '$' && len(reply) < 32 && bytes.IndexByte(reply, '-') == len("$18\r\n1700000000000")
@@ -59,12 +59,12 @@ func (b *bank) withholdReceipts() (cut func()) {
 		}
 		return reply
 	})
-	cut = sync.OnceFunc(func() {
+	disconnect = sync.OnceFunc(func() {
 		b.proxy.CutAll()
 		close(done)
 	})
-	b.t.Cleanup(cut)
-	return cut
+	b.t.Cleanup(disconnect)
+	return disconnect
 }
 
 func (b *bank) payAtomically(ctx context.Context) error {
@@ -80,11 +80,11 @@ func TestOneAppendWritesOnce(t *testing.T) {
 			t.Run(kind+", "+name, func(t *testing.T) {
 				t.Parallel()
 				b := openBank(t)
-				cut := b.withholdReceipts()
+				disconnect := b.withholdReceipts()
 				id, result := b.stall(t.Context(), func(ctx context.Context) error { return pay(b, ctx) })
 				b.server.Do("FLUSHALL")
 				b.appendAbove(id)
-				cut()
+				disconnect()
 				wait.For(t, "the publisher to wait, or to append again", func() bool { return b.isAwaited(id) || b.Admin().Stats().Appended > 1 })
 				b.archive.outcome <- outcome
 
@@ -108,10 +108,10 @@ func TestOneAppendWritesOnce(t *testing.T) {
 func TestAtomicAppendIsUncertainWithoutProof(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)
-	cut := b.withholdReceipts()
+	disconnect := b.withholdReceipts()
 	id, result := b.stall(t.Context(), b.payAtomically)
 	b.server.Do("FLUSHALL")
-	cut()
+	disconnect()
 	wait.For(t, "the publisher to decide", func() bool { return len(result) > 0 || b.Admin().Stats().Appended > 1 })
 	b.archive.outcome <- nil
 	if err := wait.Receive(t, "the result", result); !errors.As(err, new(*evtlog.UncertainError)) {

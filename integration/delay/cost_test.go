@@ -17,12 +17,12 @@ import (
 
 // checkCountingConn counts the runtime's checks of the stream, which happen once a second. The test
 // uses the count as its clock.
-type monitored struct {
+type checkCountingConn struct {
 	net.Conn
 	checks *atomic.Int64
 }
 
-func (c monitored) Write(p []byte) (int, error) {
+func (c checkCountingConn) Write(p []byte) (int, error) {
 	if bytes.Contains(p, []byte(name.Key()+"\r\n$4\r\nFULL\r\n")) {
 		c.checks.Add(1)
 	}
@@ -46,12 +46,12 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 		"with members":    {delays: []time.Duration{day, short}, running: true, limit: 5},
 	} {
 		t.Run(title, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			w.ctx = t.Context()
 			var checks atomic.Int64
 			w.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-				return monitored{conn, &checks}, err
+				return checkCountingConn{conn, &checks}, err
 			}
 			p := w.start(evtlog.KeepLast(1))
 			const streams = 50 // amortizes the commands that are sent once per process
@@ -82,7 +82,7 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 }
 
 // commandsPerCheck lets the streams become idle, and then counts the server's commands for 60 checks.
-func commandsPerCheck(w *world, checks *atomic.Int64) float64 {
+func commandsPerCheck(w *testEnv, checks *atomic.Int64) float64 {
 	awaitChecks := func(n int64) {
 		for last := checks.Load() + n; checks.Load() < last; {
 			seen := checks.Load()

@@ -12,22 +12,22 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestAnErasureRemovesRecordsThatWait(t *testing.T) {
-	inEachPlace(t, func(t *testing.T, w *world, keep evtlog.Keep) {
+func TestErasureRemovesRecordsThatWait(t *testing.T) {
+	inEachTier(t, func(t *testing.T, w *testEnv, keep evtlog.Keep) {
 		p, h := w.start(keep), w.handler(day)
 		due, waiting := w.add(2*day, 2), w.add(time.Hour, 20)
-		p.sweep()
+		p.archiveAndTrim()
 		h.errs = map[evtid.ID]error{due[0]: evtlog.RetryAfter(time.Hour, errors.New("it stays pending"))}
 		member := p.consume(h, day)
 		h.await(due)
 		if !keep.All() {
-			wait.For(t, "the late stream", func() bool { return w.inLateStream(waiting[13]) })
+			wait.For(t, "the catch-up stream", func() bool { return w.inCatchUpStream(waiting[13]) })
 		}
 
 		erased, err := p.stream.Erase(w.ctx, "3")
 		must(t, err)
-		if erased != 2 || w.inLateStream(waiting[3]) || w.inLateStream(waiting[13]) {
-			t.Fatalf("%d records are erased, or the late stream still has one", erased)
+		if erased != 2 || w.inCatchUpStream(waiting[3]) || w.inCatchUpStream(waiting[13]) {
+			t.Fatalf("%d records are erased, or the catch-up stream still has one", erased)
 		}
 		must(t, member.Stop(w.ctx))
 
@@ -40,18 +40,18 @@ func TestAnErasureRemovesRecordsThatWait(t *testing.T) {
 	})
 }
 
-func TestAnErasureRemovesAPendingRecord(t *testing.T) {
-	w := newWorld(t)
+func TestErasureRemovesAPendingRecord(t *testing.T) {
+	w := newTestEnv(t)
 	p, h := w.start(evtlog.KeepLast(1)), w.handler(day)
 	due := w.add(2*day, 4)
 	w.add(time.Hour, 1)
-	p.sweep()
+	p.archiveAndTrim()
 	h.errs = map[evtid.ID]error{due[3]: evtlog.RetryAfter(time.Hour, errors.New("it stays pending"))}
 	p.consume(h, day)
 	h.await(due)
 	_, err := p.stream.Erase(w.ctx, "3")
 	must(t, err)
-	if w.inLateStream(due[3]) {
+	if w.inCatchUpStream(due[3]) {
 		t.Error("the catch-up stream still contains the record")
 	}
 	for r, err := range p.stream.Key("3").Read(w.ctx, evtlog.Window{}) {
@@ -59,13 +59,13 @@ func TestAnErasureRemovesAPendingRecord(t *testing.T) {
 	}
 }
 
-func TestARunningMemberContinuesAfterAnErasure(t *testing.T) {
-	w := newWorld(t)
+func TestRunningConsumerContinuesAfterAnErasure(t *testing.T) {
+	w := newTestEnv(t)
 	p, h := w.start(evtlog.KeepLast(1)), w.handler(day)
 	first, soon := w.add(day-time.Second, 1), w.add(day-2*time.Second, 1)
 	w.add(time.Hour, 10)
-	p.sweep()
-	shapes["plain"].start(p, h)
+	p.archiveAndTrim()
+	consumerSetups["plain"].start(p, h)
 	_, err := w.open(runtime.StreamConfig{ReadOnly: true, Archive: w.store}).stream.Erase(w.ctx, "3")
 	must(t, err)
 	h.await(first, soon)
@@ -77,21 +77,21 @@ func TestExpiryRemovesRecordsThatWait(t *testing.T) {
 	t.Parallel()
 	for title, handled := range map[string]int{"before the first record": 0, "later": 2} {
 		t.Run(title, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			p := w.start(evtlog.KeepLast(1))
 			due, expired, kept := w.add(5*day, handled), w.add(2*day, 5), w.add(time.Hour, 5)
-			p.sweep()
+			p.archiveAndTrim()
 			h := w.handler(3 * day)
 			p.consume(h, 3*day)
 			h.await(due)
 			p.drain()
 			p.stop()
-			if !w.inLateStream(expired[0]) {
-				t.Fatal("the late stream lacks the records")
+			if !w.inCatchUpStream(expired[0]) {
+				t.Fatal("the catch-up stream lacks the records")
 			}
 
 			p = w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
-			wait.For(t, "the expiry", func() bool { return !slices.ContainsFunc(expired, w.inLateStream) })
+			wait.For(t, "the expiry", func() bool { return !slices.ContainsFunc(expired, w.inCatchUpStream) })
 			h = w.handler(short)
 			p.consume(h, short)
 			h.await(kept)

@@ -24,7 +24,7 @@ func expectRejected(t *testing.T, p *process, delay time.Duration, text string) 
 // awaitDisagreement waits until a consumer of p is degraded because another consumer has changed
 // the group's delay to delay.
 func awaitDisagreement(p *process, delay time.Duration) {
-	wait.For(p.t, "a degraded member", func() bool {
+	wait.For(p.t, "a degraded consumer", func() bool {
 		for _, c := range p.rt.Health().Components {
 			if c.State == notice.Degraded && c.Err != nil && strings.Contains(c.Err.Error(), "has set "+delay.String()) {
 				return true
@@ -35,7 +35,7 @@ func awaitDisagreement(p *process, delay time.Duration) {
 }
 
 func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for _, c := range []struct {
 		stream runtime.StreamConfig
 		delay  time.Duration
@@ -59,8 +59,8 @@ func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
 	}
 }
 
-func TestANewReleaseChangesTheDelay(t *testing.T) {
-	w := newWorld(t)
+func TestNewReleaseChangesTheDelay(t *testing.T) {
+	w := newTestEnv(t)
 	old, h := w.start(evtlog.Keep{}), w.handler(2*day)
 	old.consume(h, 2*day)
 	sooner := w.add(36*time.Hour, 5)
@@ -85,8 +85,8 @@ func TestANewReleaseChangesTheDelay(t *testing.T) {
 	old.expectWaiting(5, day)
 }
 
-func TestARunningMemberWithoutADelayFollowsANewOne(t *testing.T) {
-	w := newWorld(t)
+func TestRunningConsumerWithoutADelayFollowsANewOne(t *testing.T) {
+	w := newTestEnv(t)
 	old, h := w.start(evtlog.Keep{}), w.handler(day)
 	old.consume(h, 0)
 	must(t, old.group.Pause(w.ctx)) // ensures that no read is in flight when the delay changes
@@ -101,7 +101,7 @@ func TestARunningMemberWithoutADelayFollowsANewOne(t *testing.T) {
 }
 
 func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	p := w.start(evtlog.Keep{})
 	waiting := w.add(time.Hour, 5)
 	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
@@ -126,8 +126,8 @@ func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
 
 // The lag is computed from cached counts of 1,000-record pages. In this test, the boundary between
 // due and waiting records falls inside a page.
-func TestTheLagDividesDueRecordsFromTheOthers(t *testing.T) {
-	inEachPlace(t, func(t *testing.T, w *world, keep evtlog.Keep) {
+func TestLagDividesDueRecordsFromTheOthers(t *testing.T) {
+	inEachTier(t, func(t *testing.T, w *testEnv, keep evtlog.Keep) {
 		p := w.start(keep)
 		setDelay := func(delay time.Duration) { must(t, p.consume(w.handler(delay), delay).Stop(w.ctx)) }
 		setDelay(4 * day)
@@ -135,7 +135,7 @@ func TestTheLagDividesDueRecordsFromTheOthers(t *testing.T) {
 		first := w.add(3*day, 700)[0]
 		w.add(36*time.Hour, 700)
 		w.add(time.Hour, 700)
-		p.sweep()
+		p.archiveAndTrim()
 		p.expectWaiting(2100, 4*day)
 		for _, c := range []struct {
 			delay time.Duration
@@ -150,13 +150,13 @@ func TestTheLagDividesDueRecordsFromTheOthers(t *testing.T) {
 	})
 }
 
-func TestAProcessWithoutTheArchiveKnowsThatALateGroupIsUpToDate(t *testing.T) {
-	w := newWorld(t)
+func TestProcessWithoutTheArchiveKnowsThatALaggingGroupIsUpToDate(t *testing.T) {
+	w := newTestEnv(t)
 	p := w.start(evtlog.KeepLast(2))
 	waiting := w.add(time.Hour, 10)
-	p.sweep()
+	p.archiveAndTrim()
 	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
-	wait.For(t, "the late stream", func() bool { return w.inLateStream(waiting[0]) })
+	wait.For(t, "the catch-up stream", func() bool { return w.inCatchUpStream(waiting[0]) })
 	lag := w.open(runtime.StreamConfig{ReadOnly: true}).lag()
 	if lag.Records != 0 || !lag.Exact || lag.Unattended || lag.NotDue != 2 || !lag.NotDueMore {
 		t.Errorf("the lag is %+v", lag)
@@ -164,7 +164,7 @@ func TestAProcessWithoutTheArchiveKnowsThatALateGroupIsUpToDate(t *testing.T) {
 }
 
 func TestConsumeRejectsADelayThatDeadLettersDoNotOutlast(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	p := w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
 	p.group = p.stream.Dead().Group("g")
 	expectRejected(t, p, day, "expire after 24h")

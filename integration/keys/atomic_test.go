@@ -16,9 +16,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestGuards(t *testing.T) {
+func TestAppendAtomicEnforcesPreconditions(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx := wait.Context(t)
 		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
 		once := func(s runtime.Log) evtlog.ID {
@@ -28,15 +28,15 @@ func TestGuards(t *testing.T) {
 		}
 		a, b := once(s.Key("a")), once(s.Key("b"))
 		if again := once(s.Key("a")); again != a {
-			t.Errorf("the repeat returns %s, not %s", again, a)
+			t.Errorf("the retry returns %s, not %s", again, a)
 		}
 		wantConflict(t, s.Key("a"), none, a)
 		wantConflict(t, s.Key("c"), a, none)
 		wantConflict(t, s, a, b)
-		c := after(t, s, b)
+		c := appendAfter(t, s, b)
 		check(t, s.ArchiveAndTrim(ctx))
 		wantConflict(t, s.Key("a"), none, a)
-		d := after(t, s.Key("a"), a)
+		d := appendAfter(t, s.Key("a"), a)
 		wantRecords(t, s, a, b, c, d)
 
 		last, _, err := s.Key("a").AppendAtomic(ctx, evtlog.Precondition{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
@@ -48,9 +48,9 @@ func TestGuards(t *testing.T) {
 	})
 }
 
-func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
+func TestIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{IdempotencyWindow: 20 * time.Millisecond})
 		wait.For(t, "a second record", func() bool {
 			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: "x"}, event)
@@ -116,30 +116,30 @@ func TestAtTheMemoryLimitKeysAreReadAndAppendsRejected(t *testing.T) {
 	a := open(t, srv.URL(), runtime.StreamConfig{}).Key("a")
 	ids := add(t, a, 3)
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	for _, guard := range []evtlog.Precondition{{IfLast: &ids[2]}, {IfLast: &ids[2]}, {IdempotencyKey: "x"}} {
-		_, _, err := a.AppendAtomic(wait.Context(t), guard, event, event)
+	for _, precondition := range []evtlog.Precondition{{IfLast: &ids[2]}, {IfLast: &ids[2]}, {IdempotencyKey: "x"}} {
+		_, _, err := a.AppendAtomic(wait.Context(t), precondition, event, event)
 		wantError(t, err, evtlog.ErrOutOfMemory)
 		wantRecords(t, a, ids...)
 	}
 }
 
-func TestAnOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
+func TestOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	strict, s := open(t, srv.URL(), runtime.StreamConfig{Strict: true}), open(t, srv.URL(), runtime.StreamConfig{})
-	guard := evtlog.Precondition{IdempotencyKey: "x"}
+	precondition := evtlog.Precondition{IdempotencyKey: "x"}
 	add(t, strict, 1)
 	add(t, s, 1)
 	srv.Do("XADD", name.Key(), fmt.Sprint(time.Now().Add(time.Hour).UnixMilli()), "n", "1")
-	_, _, err := strict.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
+	_, _, err := strict.Key("a").AppendAtomic(wait.Context(t), precondition, event, event)
 	wantError(t, err, evtlog.ErrNonMonotonic)
-	id, _, err := s.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
+	id, _, err := s.Key("a").AppendAtomic(wait.Context(t), precondition, event, event)
 	check(t, err)
 	wantRecords(t, s.Key("a"), id.Prev(), id)
 }
 
 // Redis's WAIT covers only the writes of its own connection, but the retry uses a new connection.
-func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
+func TestRetryWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	host, port, _ := strings.Cut(srv.Addr, ":")
@@ -147,15 +147,15 @@ func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	wait.For(t, "the replica", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
 	replica.Pause()
 	var s *runtime.Stream
-	guard := evtlog.Precondition{IdempotencyKey: "x"}
+	precondition := evtlog.Precondition{IdempotencyKey: "x"}
 	for range 2 {
 		s = open(t, srv.URL(), runtime.StreamConfig{Replicas: 1})
-		id, _, err := s.AppendAtomic(ctx, guard, event)
+		id, _, err := s.AppendAtomic(ctx, precondition, event)
 		wantError(t, err, evtlog.ErrNotReplicated)
 		wantRecords(t, s, id)
 	}
 	replica.Resume()
-	wait.For(t, "the confirmation", func() bool { _, _, err := s.AppendAtomic(ctx, guard, event); return err == nil })
+	wait.For(t, "the confirmation", func() bool { _, _, err := s.AppendAtomic(ctx, precondition, event); return err == nil })
 	if n := replica.Do("XLEN", name.Key()); n != ":1" {
 		t.Errorf("the replica has %s records", n)
 	}

@@ -51,20 +51,20 @@ func (r *race) stop() {
 func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Key, writer int) {
 	var last evtlog.ID
 	for n := 0; !r.over.Load() && ctx.Err() == nil; n++ {
-		request, guard := fmt.Sprint(writer, "/", n), evtlog.Precondition{IfLast: &last}
+		request, precondition := fmt.Sprint(writer, "/", n), evtlog.Precondition{IfLast: &last}
 		if n%2 == 0 {
-			guard.IdempotencyKey = request
+			precondition.IdempotencyKey = request
 		}
 		record := []evtlog.Field{evtlog.F("request", request), evtlog.F("after", last.String())}
-		id, _, err := key.AppendAtomic(ctx, guard, record, record)
+		id, _, err := key.AppendAtomic(ctx, precondition, record, record)
 		if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
 			last = conflict.Last
 		}
 		if id.IsZero() {
 			continue // verify checks that nothing was written
 		}
-		if again, _, err := key.AppendAtomic(ctx, guard, record, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
-			t.Errorf("the repeat of %s returns %s, %v", id, again, err)
+		if again, _, err := key.AppendAtomic(ctx, precondition, record, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
+			t.Errorf("the retry of %s returns %s, %v", id, again, err)
 		}
 		r.requests.Store(request, id)
 		r.wins.Add(1)
@@ -107,7 +107,7 @@ func (r *race) verify(t *testing.T, s *runtime.Stream) {
 
 func TestRacingProcessesNeverForkAKey(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{})
 		r := startRace(t, s, open(t, url, runtime.StreamConfig{}))
 		for range 20 {
@@ -117,7 +117,7 @@ func TestRacingProcessesNeverForkAKey(t *testing.T) {
 	})
 }
 
-func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
+func TestIfLastHoldsAcrossDisconnectsAndTrims(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
@@ -144,7 +144,7 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 	r.verify(t, s)
 }
 
-func TestRaceThroughASlotMoveAndAFailover(t *testing.T) {
+func TestIfLastHoldsAcrossSlotMoveAndFailover(t *testing.T) {
 	t.Parallel()
 	// Only the planned failover is allowed: any other may lose records.
 	cluster, slot := redistest.StartCluster(t, 3, "--cluster-replica-no-failover", "yes"), int(keyspace.Slot(name.Key()))
@@ -172,16 +172,16 @@ func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 			t.Parallel()
 			ctx, srv, cfg := wait.Context(t), redistest.Start(t), runtime.StreamConfig{Archive: archivetest.NewMemory()}
 			s := open(t, srv.URL(), cfg)
-			old := after(t, s.Key("a"), after(t, s.Key("a"), none))
+			old := appendAfter(t, s.Key("a"), appendAfter(t, s.Key("a"), none))
 			srv.Do("SAVE")
-			last := after(t, s.Key("a"), old)
+			last := appendAfter(t, s.Key("a"), old)
 			check(t, s.Close(ctx))
 			forget(srv)
 			srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
 			a := open(t, srv.URL(), cfg).Key("a")
 			wantConflict(t, a, old, last)
 			wantConflict(t, a, none, last)
-			after(t, a, last)
+			appendAfter(t, a, last)
 			srv.Do("DEL", redislog.LeaseKey(name, "archive"))
 		})
 	}
@@ -191,27 +191,27 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	t.Parallel()
 	ctx, url := wait.Context(t), redistest.Start(t).URL()
 	s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
-	trimmed, live := after(t, s.Key("a"), none), after(t, s.Key("b"), none)
+	trimmed, live := appendAfter(t, s.Key("a"), none), appendAfter(t, s.Key("b"), none)
 	check(t, s.ArchiveAndTrim(ctx))
 	without := open(t, url, runtime.StreamConfig{})
 	_, _, err := without.Key("a").AppendAtomic(ctx, evtlog.Precondition{IfLast: &none}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
-	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
+	wantRecords(t, s, trimmed, live, appendAfter(t, without.Key("b"), live))
 }
 
 // blockEndRecorder is an archive that stores the last ID of each block. After a crash, or in a
 // backup, an archive can end at any of these IDs.
-type notingEnds struct {
+type blockEndRecorder struct {
 	archive.Archive
 	ends sync.Map
 }
 
-func (a *notingEnds) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
-	commits, err := block.Encode(stream, prev, records)
+func (a *blockEndRecorder) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
+	blocks, err := block.Encode(stream, prev, records)
 	if err != nil {
 		return none, err
 	}
-	for _, c := range commits {
+	for _, c := range blocks {
 		if err := c.Check(); err != nil {
 			return none, err
 		}
@@ -220,9 +220,9 @@ func (a *notingEnds) Append(ctx context.Context, stream evtlog.StreamName, prev 
 	return a.Archive.Append(ctx, stream, prev, records)
 }
 
-func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
+func TestArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx, writer := wait.Context(t), open(t, url, runtime.StreamConfig{})
 		array := slices.Repeat([][]evtlog.Field{{evtlog.F("data", strings.Repeat("x", 1500))}}, 300)
 		var whole sync.Map
@@ -238,13 +238,13 @@ func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 		last, err := writer.Last(ctx)
 		check(t, err)
 
-		original, copied := &notingEnds{Archive: archivetest.NewMemory()}, &notingEnds{Archive: archivetest.NewMemory()}
+		original, copied := &blockEndRecorder{Archive: archivetest.NewMemory()}, &blockEndRecorder{Archive: archivetest.NewMemory()}
 		check(t, open(t, url, runtime.StreamConfig{Archive: original}).WaitArchived(ctx, last))
 		plan, err := backup.Plan(ctx, backup.Store{Archive: copied}, backup.Store{Archive: original}, name)
 		check(t, err)
 		_, _, err = plan.Run(ctx)
 		check(t, err)
-		for which, a := range map[string]*notingEnds{"archive": original, "copy": copied} {
+		for which, a := range map[string]*blockEndRecorder{"archive": original, "copy": copied} {
 			if _, ok := a.ends.Load(last); !ok {
 				t.Errorf("the %s does not reach %s", which, last)
 			}

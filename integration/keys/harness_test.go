@@ -61,7 +61,7 @@ func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
 }
 
 // onBothServers runs test against redis-server and against the in-process Redis.
-func onBoth(t *testing.T, test func(t *testing.T, url string)) {
+func onBothServers(t *testing.T, test func(t *testing.T, url string)) {
 	t.Run("redis", func(t *testing.T) {
 		t.Parallel()
 		test(t, redistest.Start(t).URL())
@@ -109,7 +109,7 @@ func wantRecords(t *testing.T, s runtime.Log, want ...evtlog.ID) {
 	}
 }
 
-func after(t *testing.T, s runtime.Log, last evtlog.ID) evtlog.ID {
+func appendAfter(t *testing.T, s runtime.Log, last evtlog.ID) evtlog.ID {
 	t.Helper()
 	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
 	check(t, err)

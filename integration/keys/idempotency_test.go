@@ -48,7 +48,7 @@ func send(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID,
 
 // sendWithoutIfLast appends one record with only an idempotency key. It omits IfLast because that
 // precondition can itself require the archive.
-func sendOnce(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
+func sendWithoutIfLast(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
 	return s.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, event)
 }
 
@@ -63,14 +63,14 @@ func (send sender) first(t *testing.T, s *runtime.Stream, request string) evtlog
 	return id
 }
 
-func (send sender) wantRepeat(t *testing.T, s *runtime.Stream, request string, first evtlog.ID) {
+func (send sender) wantDuplicate(t *testing.T, s *runtime.Stream, request string, first evtlog.ID) {
 	t.Helper()
 	if id, repeated, err := send(wait.Context(t), s, request); id != first || !repeated || err != nil {
-		t.Errorf("the repeat of %s: %s, %v, %v; want %s", request, id, repeated, err, first)
+		t.Errorf("the retry of %s: %s, %v, %v; want %s", request, id, repeated, err, first)
 	}
 }
 
-var withIfLast, plain sender = send, sendOnce
+var withIfLast, plain sender = send, sendWithoutIfLast
 
 // post appends over HTTP with request as the idempotency key. It returns the status, the next
 // offset and the Idempotent-Replayed header, separated by spaces.
@@ -97,9 +97,9 @@ func reconnect(t *testing.T, s *runtime.Stream) {
 	wait.For(t, "the connection", func() bool { _, err := s.Admin().Info(wait.Context(t)); return err == nil })
 }
 
-var errAway = errors.New("the archive is away")
+var errArchiveUnavailable = errors.New("the archive is unavailable")
 
-func away(context.Context, archivetest.Step) error { return errAway }
+func failAsUnavailable(context.Context, archivetest.Step) error { return errArchiveUnavailable }
 
 // lossyRedis is a Redis server that can lose writes. keep saves the current state if the kind of
 // loss preserves any, and lose reverts the server to that state.
@@ -109,8 +109,8 @@ type lossyRedis struct {
 }
 
 var losses = map[string]func(t *testing.T) lossyRedis{
-	"a restart of the stand-in": func(t *testing.T) lossyRedis {
-		first, second := startStandIn(t), startStandIn(t)
+	"a restart of the in-process Redis": func(t *testing.T) lossyRedis {
+		first, second := startInProcessRedis(t), startInProcessRedis(t)
 		proxy := faultproxy.Start(t, addrOf(first.URL()))
 		return lossyRedis{url: proxy.URL(), keep: func() {}, lose: func() {
 			proxy.Retarget(addrOf(second.URL()))
@@ -141,7 +141,7 @@ var losses = map[string]func(t *testing.T) lossyRedis{
 	},
 }
 
-func startStandIn(t *testing.T) *memredis.Server {
+func startInProcessRedis(t *testing.T) *memredis.Server {
 	s, err := memredis.Start()
 	check(t, err)
 	t.Cleanup(s.Close)
@@ -158,7 +158,7 @@ func withSnapshot(srv *redistest.Server) lossyRedis {
 	}}
 }
 
-func TestARepeatAppendsNothingAfterALossOfRedis(t *testing.T) {
+func TestRetryAppendsNothingAfterALossOfRedis(t *testing.T) {
 	t.Parallel()
 	for loss, startServer := range losses {
 		for _, newProcess := range []bool{false, true} {
@@ -176,23 +176,23 @@ func TestARepeatAppendsNothingAfterALossOfRedis(t *testing.T) {
 					check(t, p.Close(ctx))
 				}
 
-				store.SetHook(away)
+				store.SetHook(failAsUnavailable)
 				srv.lose()
 				if newProcess {
 					p = serve(t, srv.url, archivedIn(store))
 				}
 				reconnect(t, p.Stream)
 				_, _, err := send(ctx, p.Stream, "newer")
-				wantError(t, err, errAway)
+				wantError(t, err, errArchiveUnavailable)
 				if got := p.post("posted", "[1,2]"); got != "503" {
-					t.Errorf("while the archive is away: %s", got)
+					t.Errorf("while the archive is unavailable: %s", got)
 				}
 
 				store.SetHook(nil)
-				withIfLast.wantRepeat(t, p.Stream, "newer", newer)
-				withIfLast.wantRepeat(t, p.Stream, "older", older)
+				withIfLast.wantDuplicate(t, p.Stream, "newer", newer)
+				withIfLast.wantDuplicate(t, p.Stream, "older", older)
 				if got := p.post("posted", "[1,2]"); got != posted+" true" {
-					t.Errorf("the repeat gets %q, the first request got %q", got, posted)
+					t.Errorf("the retry gets %q, the first request got %q", got, posted)
 				}
 				_, _, err = p.Key("newer").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "newer"}, event)
 				wantError(t, err, evtlog.ErrIdempotencyMismatch)
@@ -206,7 +206,7 @@ func TestARepeatAppendsNothingAfterALossOfRedis(t *testing.T) {
 	}
 }
 
-func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
+func TestIdempotencyKeysAreRestoredFromEachKindOfArchive(t *testing.T) {
 	t.Parallel()
 	// Each function returns an archive, and a function that returns the archive after the loss.
 	for kind, prepare := range map[string]func(t *testing.T) (archive.Archive, func() archive.Archive){
@@ -258,17 +258,17 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 			s := open(t, srv.URL(), archivedIn(before))
 			id := withIfLast.first(t, s, "request")
 			largest := largestRecord()
-			guard := evtlog.Precondition{IdempotencyKey: "largest"}
-			last, _, err := s.AppendAtomic(wait.Context(t), guard, largest)
+			precondition := evtlog.Precondition{IdempotencyKey: "largest"}
+			last, _, err := s.AppendAtomic(wait.Context(t), precondition, largest)
 			check(t, err)
 			check(t, s.WaitArchived(wait.Context(t), last))
 			check(t, s.Close(wait.Context(t)))
 			srv.Do("FLUSHALL")
 
 			s = open(t, srv.URL(), archivedIn(afterLoss()))
-			withIfLast.wantRepeat(t, s, "request", id)
-			if again, repeated, err := s.AppendAtomic(wait.Context(t), guard, largest); again != last || !repeated {
-				t.Errorf("the repeat of the largest record: %s, %v, %v", again, repeated, err)
+			withIfLast.wantDuplicate(t, s, "request", id)
+			if again, repeated, err := s.AppendAtomic(wait.Context(t), precondition, largest); again != last || !repeated {
+				t.Errorf("the retry of the largest record: %s, %v, %v", again, repeated, err)
 			}
 			page, err := runtime.ReadPage(wait.Context(t), s, id)
 			if err != nil || len(page.Records) != 1 || !slices.Equal(page.Records[0].Fields, largest) {
@@ -293,9 +293,9 @@ func largestRecord() []evtlog.Field {
 	return fields
 }
 
-func TestAnOutageOfTheArchiveAloneRejectsNoAppendWithAKey(t *testing.T) {
+func TestIdempotentAppendsSucceedDuringArchiveOutage(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx, store := wait.Context(t), archivetest.NewMemory()
 		proxy := faultproxy.Start(t, addrOf(url))
 		// The first key is restored from the archive of an earlier Redis.
@@ -309,7 +309,7 @@ func TestAnOutageOfTheArchiveAloneRejectsNoAppendWithAKey(t *testing.T) {
 		add(t, s, 1)
 		archiveAll(t, s)
 
-		store.SetHook(away)
+		store.SetHook(failAsUnavailable)
 		defer store.SetHook(nil)
 		proxy.CutAll()
 		reconnect(t, s)
@@ -317,14 +317,14 @@ func TestAnOutageOfTheArchiveAloneRejectsNoAppendWithAKey(t *testing.T) {
 			request := strconv.Itoa(i)
 			id := plain.first(t, s, request)
 			for request, first := range map[string]evtlog.ID{request: id, "trimmed": trimmed, "restored": restored} {
-				plain.wantRepeat(t, s, request, first)
+				plain.wantDuplicate(t, s, request, first)
 			}
 		}
 	})
 }
 
 // The watermark has passed the lost record, so only the archive can tell whether the record exists.
-func TestTheRepeatOfALostAppendDoesNotSucceedWhileTheArchiveIsAway(t *testing.T) {
+func TestRetryOfALostAppendDoesNotSucceedWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	s := open(t, srv.URL(), archivedIn(store))
@@ -336,15 +336,15 @@ func TestTheRepeatOfALostAppendDoesNotSucceedWhileTheArchiveIsAway(t *testing.T)
 	plain.first(t, s, "later")
 	archiveAll(t, s)
 
-	store.SetHook(away)
-	_, _, err := sendOnce(ctx, s, "lost")
-	wantError(t, err, errAway)
+	store.SetHook(failAsUnavailable)
+	_, _, err := sendWithoutIfLast(ctx, s, "lost")
+	wantError(t, err, errArchiveUnavailable)
 	store.SetHook(nil)
-	_, _, err = sendOnce(ctx, s, "lost")
+	_, _, err = sendWithoutIfLast(ctx, s, "lost")
 	wantError(t, err, evtlog.ErrNotArchived)
 }
 
-func TestAWriterWithoutTheArchiveDoublesNothing(t *testing.T) {
+func TestWriterWithoutTheArchiveDuplicatesNothing(t *testing.T) {
 	t.Parallel()
 	for _, loss := range []string{"FLUSHALL", "an old snapshot"} {
 		t.Run(loss, func(t *testing.T) {
@@ -360,12 +360,12 @@ func TestAWriterWithoutTheArchiveDoublesNothing(t *testing.T) {
 
 			brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 			defer cancel()
-			if id, _, err := sendOnce(brief, writer, "request"); err == nil {
-				t.Errorf("the repeat has got %s while no process has the archive", id)
+			if id, _, err := sendWithoutIfLast(brief, writer, "request"); err == nil {
+				t.Errorf("the retry has got %s while no process has the archive", id)
 			}
 			archiving = open(t, srv.url, archivedIn(store))
-			wait.For(t, "the restore", func() bool { _, _, err := sendOnce(ctx, writer, "another"); return err == nil })
-			plain.wantRepeat(t, writer, "request", id)
+			wait.For(t, "the restore", func() bool { _, _, err := sendWithoutIfLast(ctx, writer, "another"); return err == nil })
+			plain.wantDuplicate(t, writer, "request", id)
 			if ids := read(t, archiving, evtlog.Window{}); len(ids) != 3 {
 				t.Errorf("the log has %v", ids)
 			}
@@ -375,7 +375,7 @@ func TestAWriterWithoutTheArchiveDoublesNothing(t *testing.T) {
 
 // blockArchiveAppends blocks appends to store until open is called. reached is closed when the
 // first append arrives.
-func gate(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, open func()) {
+func blockArchiveAppends(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, open func()) {
 	entered, opened := make(chan struct{}), make(chan struct{})
 	enter := sync.OnceFunc(func() { close(entered) })
 	open = sync.OnceFunc(func() { close(opened) })
@@ -392,43 +392,43 @@ func gate(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, ope
 
 // uncancellableArchive ignores the archiver's timeout, so that a blocked append survives on a slow
 // machine.
-type patient struct{ *archivetest.Memory }
+type uncancellableArchive struct{ *archivetest.Memory }
 
-func (p patient) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (p uncancellableArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	return p.Memory.Append(context.WithoutCancel(ctx), stream, prev, records)
 }
 
-func TestARecordThatIsBeingArchivedDuringTheLossIsNotDoubled(t *testing.T) {
+func TestRecordThatIsBeingArchivedDuringTheLossIsNotDuplicated(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	s := open(t, srv.URL(), archivedIn(patient{store}))
+	s := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
 	older := plain.first(t, s, "older")
 	archiveAll(t, s)
-	reached, release := gate(t, store)
+	reached, release := blockArchiveAppends(t, store)
 	id := plain.first(t, s, "request")
 	<-reached
 	srv.Do("FLUSHALL")
 
 	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if again, _, err := sendOnce(brief, s, "request"); err == nil {
-		t.Errorf("the repeat has got %s while %s was being archived", again, id)
+	if again, _, err := sendWithoutIfLast(brief, s, "request"); err == nil {
+		t.Errorf("the retry has got %s while %s was being archived", again, id)
 	}
 	release()
-	plain.wantRepeat(t, s, "request", id)
+	plain.wantDuplicate(t, s, "request", id)
 	wantRecords(t, s, older, id)
 }
 
 // The publisher finds its first attempt neither in Redis nor in the archive, and sends it again.
 // The caller appended only once, so the result must not be marked as a duplicate.
-func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
+func TestInternalRetryIsNotReportedAsDuplicate(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), archivetest.NewMemory()
 	proxy := faultproxy.Start(t, srv.Addr)
-	s := open(t, proxy.URL(), archivedIn(patient{store}))
+	s := open(t, proxy.URL(), archivedIn(uncancellableArchive{store}))
 	older := plain.first(t, s, "older")
 	archiveAll(t, s)
-	reached, release := gate(t, store)
+	reached, release := blockArchiveAppends(t, store)
 	failAfterWriting(t, proxy, func() {
 		<-reached
 		srv.Do("FLUSHALL")
@@ -446,7 +446,7 @@ func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
 // After a loss, the archive's current watermark is published in Redis again. If a batch that was in
 // flight then reaches the archive, the published watermark is too low until the archiver's next
 // cycle.
-func TestARepeatIsNotCalledLostWhileThePublishedWatermarkIsTooLow(t *testing.T) {
+func TestRetryIsNotReportedAsLostWhileThePublishedWatermarkIsTooLow(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	s := open(t, srv.URL(), archivedIn(store))
@@ -454,44 +454,44 @@ func TestARepeatIsNotCalledLostWhileThePublishedWatermarkIsTooLow(t *testing.T) 
 	archiveAll(t, s)
 	wantRecords(t, s, older)
 	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
-	record := stored(t, "request", older.Time().Add(time.Millisecond))
+	record := taggedRecord(t, "request", older.Time().Add(time.Millisecond))
 	_, err := store.Append(ctx, name, older, []evtlog.Record{record})
 	check(t, err)
 	srv.Do("DEL", redislog.IdempotencyRestoredKey(name))
-	plain.wantRepeat(t, s, "request", record.ID)
+	plain.wantDuplicate(t, s, "request", record.ID)
 }
 
-func TestARecordThatIsBeingArchivedDuringADeletionIsNotCalledLost(t *testing.T) {
+func TestRecordThatIsBeingArchivedDuringADeletionIsNotReportedAsLost(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	s := open(t, srv.URL(), archivedIn(patient{store}))
+	s := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
 	older := plain.first(t, s, "older")
 	archiveAll(t, s)
-	reached, release := gate(t, store)
+	reached, release := blockArchiveAppends(t, store)
 	id := plain.first(t, s, "request")
 	<-reached
 	srv.Do("DEL", name.Key())
 
 	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if _, _, err := sendOnce(brief, s, "request"); errors.Is(err, evtlog.ErrNotArchived) {
-		t.Errorf("%s is being archived, and its repeat says: %v", id, err)
+	if _, _, err := sendWithoutIfLast(brief, s, "request"); errors.Is(err, evtlog.ErrNotArchived) {
+		t.Errorf("%s is being archived, and its retry says: %v", id, err)
 	}
 	release()
-	plain.wantRepeat(t, s, "request", id)
+	plain.wantDuplicate(t, s, "request", id)
 	archiveAll(t, s)
 	wantRecords(t, s, older, id)
 }
 
 // A process cannot wait for a batch that another process is archiving. It restores the idempotency
 // keys of that batch once the new watermark is published.
-func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) {
+func TestIdempotencyKeysOfBatchInFlightAreRestored(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	first := open(t, srv.URL(), archivedIn(patient{store}))
+	first := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
 	plain.first(t, first, "older")
 	archiveAll(t, first)
-	reached, release := gate(t, store)
+	reached, release := blockArchiveAppends(t, store)
 	id := plain.first(t, first, "request")
 	<-reached
 	srv.Do("FLUSHALL")
@@ -510,11 +510,11 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 		info, err := second.Admin().Info(ctx)
 		return err == nil && !info.Archived.Less(id)
 	})
-	plain.wantRepeat(t, second, "request", id)
+	plain.wantDuplicate(t, second, "request", id)
 }
 
 // taggedRecord returns the record that sendWithoutIfLast would have stored at the given time.
-func stored(t *testing.T, request string, at time.Time) evtlog.Record {
+func taggedRecord(t *testing.T, request string, at time.Time) evtlog.Record {
 	t.Helper()
 	id, err := evtid.Make(at.UnixMilli(), 0, 0)
 	check(t, err)
@@ -522,21 +522,21 @@ func stored(t *testing.T, request string, at time.Time) evtlog.Record {
 	return evtlog.Record{ID: id, Fields: append(slices.Clone(event), once.Field())}
 }
 
-func TestARestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
+func TestRestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store, now := wait.Context(t), redistest.Start(t), archivetest.NewMemory(), time.Now()
 	records := []evtlog.Record{
-		stored(t, "expired", now.Add(-61*time.Minute)),
-		stored(t, "old", now.Add(-20*time.Minute)),
-		stored(t, "before the clock was set back", now.Add(24*time.Hour)),
+		taggedRecord(t, "expired", now.Add(-61*time.Minute)),
+		taggedRecord(t, "old", now.Add(-20*time.Minute)),
+		taggedRecord(t, "before the clock was set back", now.Add(24*time.Hour)),
 	}
 	_, err := store.Append(ctx, name, none, records)
 	check(t, err)
 	// A process with a shorter window restores first.
 	plain.first(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "another")
 	s := open(t, srv.URL(), archivedIn(store))
-	plain.wantRepeat(t, s, "old", records[1].ID)
-	plain.wantRepeat(t, s, "before the clock was set back", records[2].ID)
+	plain.wantDuplicate(t, s, "old", records[1].ID)
+	plain.wantDuplicate(t, s, "before the clock was set back", records[2].ID)
 	plain.first(t, s, "expired")
 	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
 		once, _ := wire.ParseIdempotencyTag(records[i])
@@ -552,16 +552,16 @@ func TestCallersShareOneRestore(t *testing.T) {
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	var records []evtlog.Record
 	for i, began := 0, time.Now().Add(-time.Minute); i < 1200; i++ { // several calls of the script
-		records = append(records, stored(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
+		records = append(records, taggedRecord(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
 	}
 	_, err := store.Append(ctx, name, none, records)
 	check(t, err)
-	store.SetHook(away)
+	store.SetHook(failAsUnavailable)
 	s := open(t, srv.URL(), archivedIn(store))
 	store.SetHook(nil)
 	var callers sync.WaitGroup
 	for i := 0; i < len(records); i += 25 {
-		callers.Go(func() { plain.wantRepeat(t, s, strconv.Itoa(i), records[i].ID) })
+		callers.Go(func() { plain.wantDuplicate(t, s, strconv.Itoa(i), records[i].ID) })
 	}
 	callers.Wait()
 	plain.first(t, s, "another")
@@ -570,12 +570,12 @@ func TestCallersShareOneRestore(t *testing.T) {
 	}
 }
 
-func TestAWipeDuringARestoreIsNoticed(t *testing.T) {
+func TestWipeDuringARestoreIsNoticed(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	var records []evtlog.Record
 	for i, began := 0, time.Now().Add(-time.Minute); i < 600; i++ {
-		records = append(records, stored(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
+		records = append(records, taggedRecord(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
 	}
 	_, err := store.Append(ctx, name, none, records)
 	check(t, err)
@@ -590,8 +590,8 @@ func TestAWipeDuringARestoreIsNoticed(t *testing.T) {
 	})
 	s := open(t, srv.URL(), archivedIn(store))
 	wait.For(t, "the wipe", wiped.Load)
-	plain.wantRepeat(t, s, "599", records[599].ID)
-	plain.wantRepeat(t, s, "0", records[0].ID)
+	plain.wantDuplicate(t, s, "599", records[599].ID)
+	plain.wantDuplicate(t, s, "0", records[0].ID)
 }
 
 func TestNoWayOfReadingShowsAReservedField(t *testing.T) {
@@ -621,7 +621,7 @@ func TestNoWayOfReadingShowsAReservedField(t *testing.T) {
 	}
 	fail("failing")
 	hidden := func(where string) {
-		for way, read := range p.ways(after, id, id) {
+		for way, read := range p.readMethods(after, id, id) {
 			if text := read(); strings.Contains(text, evtlog.ReservedPrefix) {
 				t.Errorf("%s, %s shows %s", where, way, text)
 			}
@@ -636,7 +636,7 @@ func TestNoWayOfReadingShowsAReservedField(t *testing.T) {
 	hidden("in the archive")
 }
 
-func TestAnAppendWithAReservedFieldIsRejected(t *testing.T) {
+func TestAppendWithAReservedFieldIsRejected(t *testing.T) {
 	t.Parallel()
 	ctx, p := wait.Context(t), serve(t, redistest.Start(t).URL(), runtime.StreamConfig{})
 	fields := []evtlog.Field{evtlog.F(evtlog.ReservedPrefix+"once", "x")}

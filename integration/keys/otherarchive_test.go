@@ -63,18 +63,18 @@ func (c archiveAhead) open(t *testing.T) *runtime.Stream {
 	return s
 }
 
-func runs(all ...[]evtlog.Record) [][]evtlog.Record { return all }
+func batches(all ...[]evtlog.Record) [][]evtlog.Record { return all }
 
 func TestEraseTrimAndDeleteRejectTheArchiveOfAnotherSystem(t *testing.T) {
 	t.Parallel()
-	live := runs(keyed("a", 11, 14))
+	live := batches(keyed("a", 11, 14))
 	for what, c := range map[string]archiveAhead{
-		"newer":             {live: live, published: 12, archived: runs(keyed("b", 20, 21))},
-		"nothing published": {live: live, archived: runs(keyed("b", 20, 21))},
-		"the same ids":      {live: live, published: 12, archived: runs(keyed("b", 11, 21))},
-		"in the bucket":     {live: live, published: 12, archived: runs(keyed("b", 1, 2), keyed("c", 20, 21)), erased: "c"},
-		"the same key":      {live: live, published: 12, archived: runs(append(keyed("a", 1, 2), keyed("a", 18, 19)...), keyed("c", 20, 21)), erased: "c"},
-		"partly expired":    {live: live, published: 12, archived: runs(keyed("b", 1, 2), keyed("b", 20, 21)), expired: 13},
+		"newer":             {live: live, published: 12, archived: batches(keyed("b", 20, 21))},
+		"nothing published": {live: live, archived: batches(keyed("b", 20, 21))},
+		"the same ids":      {live: live, published: 12, archived: batches(keyed("b", 11, 21))},
+		"in the bucket":     {live: live, published: 12, archived: batches(keyed("b", 1, 2), keyed("c", 20, 21)), erased: "c"},
+		"the same key":      {live: live, published: 12, archived: batches(append(keyed("a", 1, 2), keyed("a", 18, 19)...), keyed("c", 20, 21)), erased: "c"},
+		"partly expired":    {live: live, published: 12, archived: batches(keyed("b", 1, 2), keyed("b", 20, 21)), expired: 13},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -98,16 +98,16 @@ func TestEraseTrimAndDeleteRejectTheArchiveOfAnotherSystem(t *testing.T) {
 	}
 }
 
-func TestEraseAcceptsItsArchiveAlthoughThatLacksRecordsOfRedis(t *testing.T) {
+func TestEraseAcceptsItsArchiveEvenIfItLacksRecordsOfRedis(t *testing.T) {
 	t.Parallel()
 	a, b := keyed("a", 1, 3), keyed("b", 4, 5)
 	for what, c := range map[string]archiveAhead{
-		"only erased records":    {live: runs(a), published: 1, archived: runs(a, b), erased: "a"},
-		"another key was erased": {live: runs(a, b), archived: runs(a, b), erased: "b"},
-		"both were removed":      {live: runs(a, b), archived: runs(a, b), erased: "b", expired: 3},
-		"only expired records":   {live: runs(a), archived: runs(a, b), expired: 3},
-		"below the watermark":    {live: runs(a, keyed("a", 10, 120)), published: 3, archived: runs(a, keyed("b", 200, 201))},
-		"watermark is published": {live: runs(a), published: 5, archived: runs(b)},
+		"only erased records":    {live: batches(a), published: 1, archived: batches(a, b), erased: "a"},
+		"another key was erased": {live: batches(a, b), archived: batches(a, b), erased: "b"},
+		"both were removed":      {live: batches(a, b), archived: batches(a, b), erased: "b", expired: 3},
+		"only expired records":   {live: batches(a), archived: batches(a, b), expired: 3},
+		"below the watermark":    {live: batches(a, keyed("a", 10, 120)), published: 3, archived: batches(a, keyed("b", 200, 201))},
+		"watermark is published": {live: batches(a), published: 5, archived: batches(b)},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -122,10 +122,10 @@ func TestEraseAcceptsItsArchiveAlthoughThatLacksRecordsOfRedis(t *testing.T) {
 	}
 }
 
-func TestTrimAcceptsItsArchiveAlthoughThatLacksTheNewestRecord(t *testing.T) {
+func TestTrimAcceptsItsArchiveEvenIfItLacksTheNewestRecord(t *testing.T) {
 	t.Parallel()
 	a := keyed("a", 1, 3)
-	s := archiveAhead{live: runs(a, keyed("b", 4, 4)), published: 3, archived: runs(a, keyed("c", 5, 6))}.open(t)
+	s := archiveAhead{live: batches(a, keyed("b", 4, 4)), published: 3, archived: batches(a, keyed("c", 5, 6))}.open(t)
 	removed, err := s.Trim(wait.Context(t), evtlog.KeepLast(1))
 	if removed != 3 || err != nil {
 		t.Errorf("%d records removed, %v", removed, err)

@@ -18,9 +18,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestAKeyIsReadFromRedisAndTheArchive(t *testing.T) {
+func TestKeyIsReadFromRedisAndTheArchive(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 400, Exact: true}, Durability: runtime.Batch(5000)})
 		wantRecords(t, s.Key("a"))
 		a, ab := add(t, s.Key("a"), 260), add(t, s.Key("ab"), 3)
@@ -49,7 +49,7 @@ func TestLargeRecordsOfAKeyComeInSeveralPages(t *testing.T) {
 	wantRecords(t, a, ids...)
 }
 
-func TestTheIndexFollowsWhatOtherProgramsDo(t *testing.T) {
+func TestIndexFollowsWhatOtherProgramsDo(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	s := open(t, srv.URL(), runtime.StreamConfig{})
@@ -73,12 +73,12 @@ func TestTheIndexFollowsWhatOtherProgramsDo(t *testing.T) {
 	wantRecords(t, a, xadd("1704067200002-0", "key", "a"))
 }
 
-func TestTheIndexIsBuiltOnDemandAndShrinksWithTheStream(t *testing.T) {
+func TestIndexIsBuiltOnDemandAndShrinksWithTheStream(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	s := open(t, srv.URL(), runtime.StreamConfig{})
 	ids := add(t, s.Key("a"), 3000)
-	wantRecords(t, s, append(ids, after(t, s, ids[2999]))...)
+	wantRecords(t, s, append(ids, appendAfter(t, s, ids[2999]))...)
 	members := func() int { n, _ := strconv.Atoi(srv.Do("ZCARD", redislog.IndexKey(name))[1:]); return n }
 	if members() != 0 {
 		t.Fatal("there is an index before a key was read or guarded")
@@ -91,9 +91,9 @@ func TestTheIndexIsBuiltOnDemandAndShrinksWithTheStream(t *testing.T) {
 	wait.For(t, "the end of the index", func() bool { return members() == 0 })
 }
 
-func TestAFollowerGetsOnlyItsKey(t *testing.T) {
+func TestFollowerGetsOnlyItsKey(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{})
 		want, bursts := add(t, s.Key("a"), 2), []int{1, 1, 300, 1}
 		for r, err := range s.Key("a").Follow(wait.Context(t), none) {
@@ -121,7 +121,7 @@ func TestLastPassesAStoredGap(t *testing.T) {
 	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store})
 	wantError(t, s.WaitArchived(ctx, archivetest.ID(9)), evtlog.ErrNotArchived)
 	wantConflict(t, s, archivetest.ID(9), last)
-	after(t, s.Key("a"), last)
+	appendAfter(t, s.Key("a"), last)
 }
 
 func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
@@ -130,8 +130,8 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
 	check(t, err)
 	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
-	after(t, s.Key("ada"), none)
-	after(t, s.Key("bob"), none)
+	appendAfter(t, s.Key("ada"), none)
+	appendAfter(t, s.Key("bob"), none)
 	_, err = s.Erase(ctx, "ada")
 	if index := fmt.Sprint(srv.List("ZRANGE", redislog.IndexKey(name), "0", "-1")); err != nil || strings.Contains(index, "ada") {
 		t.Fatalf("the index is %q; %v", index, err)
@@ -148,7 +148,7 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 // wakes it. Twenty such waits would exceed the test's deadline.
 func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx, store := wait.Context(t), archivetest.NewMemory()
 		waiter := open(t, url, runtime.StreamConfig{Archive: store, ReadOnly: true})
 		s := open(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(1000)})

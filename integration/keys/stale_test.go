@@ -169,8 +169,8 @@ func (p process) buffer(srv *redistest.Server, writer *runtime.Stream) (reached 
 }
 
 // readMethods returns a function for every API that can read the records in (after, last]. Each
-// function returns its result as text. id must identify a record of the key "ada".
-func (p process) ways(after, id, last evtlog.ID) map[string]func() string {
+// function returns its result as text. ID must identify a record of the key "ada".
+func (p process) readMethods(after, id, last evtlog.ID) map[string]func() string {
 	t, ctx, ada := p.t, wait.Context(p.t), p.Key("ada")
 	from, query := p.url+"?offset="+after.String(), "?stream="+string(name)
 	return map[string]func() string{
@@ -241,7 +241,7 @@ func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
 		defer page.Body.Close()
 		pages = append(pages, bufio.NewReader(page.Body))
 		linesThrough(t, pages[len(pages)-1], id.String())
-		for way, read := range p.ways(after, id, last) {
+		for way, read := range p.readMethods(after, id, last) {
 			wait.For(t, way+" returns the record", func() bool { return has(read) })
 		}
 	}
@@ -258,7 +258,7 @@ func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
 	if rec, err, _ := slow(); rec.ID != last {
 		t.Errorf("the slow follower got %v, %v, want %s", rec, err, last)
 	}
-	for way, read := range here.ways(after, id, last) {
+	for way, read := range here.readMethods(after, id, last) {
 		if has(read) {
 			t.Errorf("%s returns the erased record", way)
 		}
@@ -271,7 +271,7 @@ func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
 			t.Errorf("the group %s gets the erased record", group)
 		}
 	}
-	for way, read := range there.ways(after, id, last) {
+	for way, read := range there.readMethods(after, id, last) {
 		wait.For(t, way+" in another process loses the record", func() bool { return !has(read) })
 	}
 	for _, page := range pages { // console pages that stayed open must remove the erased row
@@ -384,7 +384,7 @@ func TestHeadReturnsTheIDForIfLastAfterAnErasure(t *testing.T) {
 
 // Records are read from the archive before the erasure, but are written to the catch-up stream
 // after it.
-func TestALateGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
+func TestLaggingGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
 	t.Parallel()
 	ctx, store := wait.Context(t), &pausedRead{Archive: withBucket(t), reached: make(chan struct{}), resume: make(chan struct{})}
 	url := redistest.Start(t).URL()
@@ -394,7 +394,7 @@ func TestALateGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
 	store.after.Store(&id)
 	put(t, p.Stream, "bob")
 	check(t, p.ArchiveAndTrim(ctx))
-	wait.Receive(t, "the read for the late stream", store.reached)
+	wait.Receive(t, "the read for the catch-up stream", store.reached)
 	_, err := open(t, url, runtime.StreamConfig{Archive: store.Archive, ReadOnly: true}).Erase(ctx, "ada")
 	close(store.resume)
 	check(t, err)
@@ -431,7 +431,7 @@ func (p *pausedRead) Read(ctx context.Context, stream evtlog.StreamName, r archi
 // The retry fails after the erasure, and must not store the record as a new dead letter.
 func TestEraseReachesARunningRetryOfTheRecord(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx, p := wait.Context(t), serve(t, url, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Commit})
 		p.consume("g")
 		put(t, p.Stream, "ada")
@@ -458,7 +458,7 @@ func TestEraseReachesARunningRetryOfTheRecord(t *testing.T) {
 	})
 }
 
-func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
+func TestRetryOfALostAppendIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
@@ -472,7 +472,7 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	check(t, p.ArchiveAndTrim(ctx))
 	store.SetHook(func(_ context.Context, step archivetest.Step) error {
 		if step == archivetest.BeforeWatermark {
-			return errors.New("the archive is away")
+			return errors.New("the archive is unavailable")
 		}
 		return nil
 	})
@@ -492,31 +492,31 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	_, err = once(p.Stream, "lost")
 	wantError(t, err, evtlog.ErrNotArchived)
 	if status, _ := p.head(http.MethodPost, p.url+"?key=ada", http.Header{"Idempotency-Key": {"lost"}}); status != http.StatusConflict {
-		t.Errorf("over HTTP the repeat gets %d", status)
+		t.Errorf("over HTTP the retry gets %d", status)
 	}
 	for _, s := range []*runtime.Stream{p.Stream, without} {
 		if id, err := once(s, "kept"); id != kept || err != nil {
-			t.Errorf("the repeat of an archived append: %s, %v", id, err)
+			t.Errorf("the retry of an archived append: %s, %v", id, err)
 		}
 	}
 	check(t, store.Drop(ctx, name, archive.Floor{Deleted: kept}))
 	if id, err := once(p.Stream, "kept"); id != kept || err != nil {
-		t.Errorf("the repeat of an expired append: %s, %v", id, err)
+		t.Errorf("the retry of an expired append: %s, %v", id, err)
 	}
 }
 
-func TestTheRepeatOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
+func TestRetryOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
-	s, guard := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Precondition{IdempotencyKey: "request"}
-	first, _, err := s.AppendAtomic(ctx, guard, event)
+	s, precondition := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Precondition{IdempotencyKey: "request"}
+	first, _, err := s.AppendAtomic(ctx, precondition, event)
 	check(t, err)
 	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
-	if id, _, err := s.AppendAtomic(ctx, guard, event); id != first || err != nil {
+	if id, _, err := s.AppendAtomic(ctx, precondition, event); id != first || err != nil {
 		t.Errorf("after a trim, which may be retention: %s, %v", id, err)
 	}
 	srv.Do("DEL", name.Key())
-	_, _, err = s.AppendAtomic(ctx, guard, event)
+	_, _, err = s.AppendAtomic(ctx, precondition, event)
 	wantError(t, err, evtlog.ErrNotArchived)
 }
 
@@ -558,7 +558,7 @@ func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
 		}
 	}
 	meanwhile = overtake
-	last = after(t, key, last)
+	last = appendAfter(t, key, last)
 
 	overtake()
 	var newer evtlog.ID
@@ -586,19 +586,19 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 }
 
 // manualFollower is a follower that advances only when the test asks for a record.
-type following struct {
+type manualFollower struct {
 	t    *testing.T
 	pull func() (evtlog.Record, error, bool)
 }
 
-func startFollowing(t *testing.T, s runtime.Log) following {
+func startFollowing(t *testing.T, s runtime.Log) manualFollower {
 	pull, stop := iter.Pull2(s.Follow(wait.Context(t), none))
 	t.Cleanup(stop)
-	return following{t: t, pull: pull}
+	return manualFollower{t: t, pull: pull}
 }
 
-// want fails unless id is the next record. It allows only the errors of a broken connection.
-func (f following) want(id evtlog.ID) {
+// want fails unless ID is the next record. It allows only the errors of a broken connection.
+func (f manualFollower) want(id evtlog.ID) {
 	f.t.Helper()
 	rec, err, _ := f.pull()
 	for errors.Is(err, evtlog.ErrUnavailable) {
@@ -615,7 +615,7 @@ func waitForLiveReader(t *testing.T, srv *redistest.Server) {
 }
 
 // restartWithoutLoss saves and restarts Redis, and waits until a live reader has reconnected.
-func restartWhole(t *testing.T, srv *redistest.Server) {
+func restartWithoutLoss(t *testing.T, srv *redistest.Server) {
 	t.Helper()
 	srv.Do("SAVE")
 	srv.Kill()
@@ -623,7 +623,7 @@ func restartWhole(t *testing.T, srv *redistest.Server) {
 	waitForLiveReader(t, srv)
 }
 
-func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
+func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
@@ -659,7 +659,7 @@ func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) 
 	}
 }
 
-func TestAFollowerDoesNotTakeAnErasureForALoss(t *testing.T) {
+func TestFollowerDoesNotTakeAnErasureForALoss(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), withBucket(t)
 	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
@@ -668,12 +668,12 @@ func TestAFollowerDoesNotTakeAnErasureForALoss(t *testing.T) {
 	f.want(put(t, s, "ada"))
 	_, err := s.Erase(wait.Context(t), "ada")
 	check(t, err)
-	restartWhole(t, srv)
+	restartWithoutLoss(t, srv)
 	f.want(put(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "bob"))
 }
 
 // The records of other keys leave Redis after the follower's process has seen them.
-func TestAFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
+func TestFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
@@ -687,14 +687,14 @@ func TestAFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
 	cfg.Retention = evtlog.Keep{Last: 1, Exact: true}
 	writer = open(t, srv.URL(), cfg)
 	check(t, writer.ArchiveAndTrim(ctx))
-	restartWhole(t, srv)
+	restartWithoutLoss(t, srv)
 	f.want(put(t, open(t, srv.URL(), cfg), "ada"))
 }
 
 // A read needs the archive after a restart of Redis, but not after a new connection.
-func TestANewConnectionIsNotTakenForARestart(t *testing.T) {
+func TestNewConnectionIsNotTakenForARestart(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		ctx := wait.Context(t)
 		addr, _, _ := strings.Cut(strings.TrimPrefix(url, "redis://"), "/")
 		proxy := faultproxy.Start(t, addr)
@@ -739,7 +739,7 @@ func (a *beforeErase) Erase(ctx context.Context, stream evtlog.StreamName, keys 
 }
 
 // The record arrives after Redis was trimmed, and is archived in time to be erased there.
-func TestARecordThatIsErasedInTheArchiveLeavesRedis(t *testing.T) {
+func TestRecordThatIsErasedInTheArchiveLeavesRedis(t *testing.T) {
 	t.Parallel()
 	ctx, store := wait.Context(t), &beforeErase{Archive: withBucket(t).(*history.Archive)}
 	p := serve(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})

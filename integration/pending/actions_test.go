@@ -16,19 +16,19 @@ var ordered = runtime.ConsumerConfig{Ordered: true}
 
 // The operator retries a failing record, dead-letters it, and retries the dead letter. After the
 // cause of the failure is removed, a final retry succeeds.
-func TestAnOperatorMovesARecordThatAnotherRuntimeHas(t *testing.T) {
+func TestOperatorActionsReachConsumerInAnotherRuntime(t *testing.T) {
 	t.Parallel()
 	for title, c := range map[string]struct {
 		cfg  runtime.ConsumerConfig
 		keep evtlog.Keep
 	}{
-		"plain":            {},
-		"ordered":          {cfg: ordered},
-		"ordered and late": {cfg: ordered, keep: evtlog.KeepLast(1)},
-		"delayed and late": {cfg: runtime.ConsumerConfig{Delay: time.Hour}, keep: evtlog.KeepLast(1)},
+		"plain":               {},
+		"ordered":             {cfg: ordered},
+		"ordered and lagging": {cfg: ordered, keep: evtlog.KeepLast(1)},
+		"delayed and lagging": {cfg: runtime.ConsumerConfig{Delay: time.Hour}, keep: evtlog.KeepLast(1)},
 	} {
 		t.Run(title, func(t *testing.T) {
-			w := newWorld(t, c.keep)
+			w := newTestEnv(t, c.keep)
 			stuck, behind, other := w.addFrozen("ann"), w.add("ann"), w.add("bob")
 			must(t, w.stream.ArchiveAndTrim(w.ctx))
 			w.consume(c.cfg)
@@ -51,36 +51,36 @@ func TestAnOperatorMovesARecordThatAnotherRuntimeHas(t *testing.T) {
 			letter, err := w.group.DeadLetterNow(w.ctx, stuck)
 			must(t, err)
 			if letter.Origin != stuck || letter.Attempts != 2 || !strings.HasSuffix(letter.Reason, "ann is frozen") || (evtlog.Record{Fields: letter.Fields}).Key() != "ann" {
-				t.Errorf("the letter is %+v", letter)
+				t.Errorf("the dead letter is %+v", letter)
 			}
 			w.awaitPending()
 			w.expectCalls(behind, 1)
 			w.expectCalls(stuck, 2)
 
 			if n, err := w.group.RetryAll(w.ctx); n != 1 || err != nil {
-				t.Fatalf("%d letters are retried: %v", n, err)
+				t.Fatalf("%d dead letters are retried: %v", n, err)
 			}
 			if p := w.awaitFailure(stuck, 1); !p.Retried || p.Key() != "ann" {
-				t.Errorf("the retried letter is %+v", p)
+				t.Errorf("the retried dead letter is %+v", p)
 			}
 			w.set(w.frozen, stuck, false)
 			must(t, w.group.RetryNow(w.ctx, stuck))
 			w.awaitPending()
-			w.awaitNoNotes()
+			w.awaitNoFailureState()
 			w.expectCalls(stuck, 4)
-			if open := w.openLetters(); len(open) > 0 {
-				t.Errorf("open letters: %+v", open)
+			if open := w.openDeadLetters(); len(open) > 0 {
+				t.Errorf("open dead letters: %+v", open)
 			}
 		})
 	}
 }
 
 func TestDeadLetterNowCancelsAHandlerThatHangs(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+	w := newTestEnv(t, evtlog.Keep{})
 	stuck := w.add("ann")
 	w.set(w.hangs, stuck, true)
 	w.consume(ordered)
-	for round := 1; round <= 2; round++ { // the second time as a retried letter
+	for round := 1; round <= 2; round++ { // the second time as a retried dead letter
 		wait.For(t, "the handler", func() bool { return w.callsOf(stuck) == round })
 		behind := w.add("ann")
 		_, err := w.group.DeadLetterNow(w.ctx, stuck)
@@ -91,8 +91,8 @@ func TestDeadLetterNowCancelsAHandlerThatHangs(t *testing.T) {
 			t.Errorf("the handlers ended with %v", w.causes)
 		}
 		w.mu.Unlock()
-		if open := w.openLetters(); len(open) != 1 {
-			t.Fatalf("open letters: %+v", open)
+		if open := w.openDeadLetters(); len(open) != 1 {
+			t.Fatalf("open dead letters: %+v", open)
 		}
 		if round == 1 {
 			_, err = w.group.RetryAll(w.ctx)
@@ -101,8 +101,8 @@ func TestDeadLetterNowCancelsAHandlerThatHangs(t *testing.T) {
 	}
 }
 
-func TestARetriedLetterThatBlocksItsKeyIsReleased(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+func TestRetriedDeadLetterThatBlocksItsKeyIsReleased(t *testing.T) {
+	w := newTestEnv(t, evtlog.Keep{})
 	stuck := w.addFrozen("ann")
 	w.consume(ordered)
 	w.awaitFailure(stuck, 1)
@@ -123,20 +123,20 @@ func TestARetriedLetterThatBlocksItsKeyIsReleased(t *testing.T) {
 	w.expectCalls(behind, 1)
 }
 
-func TestActionsWaitForAGroupThatDoesNotWork(t *testing.T) {
+func TestActionsApplyToPausedOrStoppedGroup(t *testing.T) {
 	t.Parallel()
-	for title, halt := range map[string]func(*world, *runtime.Consumer) (resume func()){
-		"paused": func(w *world, _ *runtime.Consumer) func() {
+	for title, halt := range map[string]func(*testEnv, *runtime.Consumer) (resume func()){
+		"paused": func(w *testEnv, _ *runtime.Consumer) func() {
 			must(w.t, w.stream.Group("g").Pause(w.ctx))
 			return func() { must(w.t, w.group.Resume(w.ctx)) }
 		},
-		"no member": func(w *world, c *runtime.Consumer) func() {
+		"no member": func(w *testEnv, c *runtime.Consumer) func() {
 			must(w.t, c.Stop(w.ctx))
 			return func() { w.consume(ordered) }
 		},
 	} {
 		t.Run(title, func(t *testing.T) {
-			w := newWorld(t, evtlog.Keep{})
+			w := newTestEnv(t, evtlog.Keep{})
 			retried, dead, behind := w.addFrozen("ann"), w.addFrozen("bob"), w.add("bob")
 			member := w.consume(ordered)
 			w.awaitFailure(retried, 1)
@@ -160,8 +160,8 @@ func TestActionsWaitForAGroupThatDoesNotWork(t *testing.T) {
 	}
 }
 
-func TestRetryNowDuringAnAttemptSkipsThePauseBehindIt(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+func TestRetryNowDuringAttemptSkipsNextBackoff(t *testing.T) {
+	w := newTestEnv(t, evtlog.Keep{})
 	stuck := w.add("ann")
 	w.set(w.hangs, stuck, true)
 	member := w.consume(runtime.ConsumerConfig{RetryMin: 1000 * time.Hour})
@@ -170,11 +170,11 @@ func TestRetryNowDuringAnAttemptSkipsThePauseBehindIt(t *testing.T) {
 	w.set(w.hangs, stuck, false)
 	member.Cancel(stuck, nil)
 	w.awaitPending()
-	w.awaitNoNotes()
+	w.awaitNoFailureState()
 }
 
 func TestActionsRejectWhatIsNotPending(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+	w := newTestEnv(t, evtlog.Keep{})
 	done := w.add("ann")
 	actions := func(g *runtime.Group, id evtid.ID) []error {
 		_, err := g.DeadLetterNow(w.ctx, id)
@@ -195,8 +195,8 @@ func TestActionsRejectWhatIsNotPending(t *testing.T) {
 			}
 		}
 	}
-	if notes, open := w.notes(), w.openLetters(); len(notes)+len(open) > 0 {
-		t.Errorf("notes %v, letters %v", notes, open)
+	if notes, open := w.failureState(), w.openDeadLetters(); len(notes)+len(open) > 0 {
+		t.Errorf("notes %v, dead letters %v", notes, open)
 	}
 
 	// The list shows a group of another program, over several pages.
@@ -215,8 +215,8 @@ func TestActionsRejectWhatIsNotPending(t *testing.T) {
 	}
 }
 
-func TestAnOperatorsLetterSurvivesALossOfRedis(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+func TestOperatorsDeadLetterSurvivesALossOfRedis(t *testing.T) {
+	w := newTestEnv(t, evtlog.Keep{})
 	dead, stuck := w.addFrozen("ann"), w.addFrozen("bob")
 	must(t, w.stream.ArchiveAndTrim(w.ctx))
 	member := w.consume(ordered)
@@ -227,8 +227,8 @@ func TestAnOperatorsLetterSurvivesALossOfRedis(t *testing.T) {
 	must(t, err)
 
 	w.redis.Do("FLUSHALL")
-	if open := w.openLetters(); len(open) != 1 || open[0].Origin != dead {
-		t.Errorf("open letters: %+v", open)
+	if open := w.openDeadLetters(); len(open) != 1 || open[0].Origin != dead {
+		t.Errorf("open dead letters: %+v", open)
 	}
 	w.consume(ordered)
 	w.awaitFailure(stuck, 2)

@@ -39,12 +39,12 @@ func (a *stalledTrimCheck) Read(ctx context.Context, stream evtlog.StreamName, r
 		a.stalled.Store(true)
 		<-ctx.Done()
 	}
-	return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errAway) }
+	return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errArchiveUnavailable) }
 }
 
-func TestAStopBeforeTheFirstCheckpointStoresTheWholePosition(t *testing.T) {
-	w := newWorld(t)
-	p, old := finished(w, 1)
+func TestStopBeforeTheFirstCheckpointStoresTheWholePosition(t *testing.T) {
+	w := newTestEnv(t)
+	p, old := startCaughtUp(w, 1)
 	p.stop()
 	w.wipe()
 
@@ -93,13 +93,13 @@ func wantOnlyPending(p *process, g *runtime.Group, n int) {
 	}
 }
 
-func TestACleanStopKeepsThousandsOfUnfinishedRecords(t *testing.T) {
+func TestCleanStopKeepsThousandsOfUnfinishedRecords(t *testing.T) {
 	t.Parallel()
 	for kind, cfg := range map[string]runtime.ConsumerConfig{
 		"retrying": plain, "delayed": {Delay: time.Millisecond}, "lagging": plain,
 	} {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			p := w.start()
 			unfinished, done := p.addForKey("slow", 2100, 1), p.addForKey("fast", 30, 1)
 			if kind == "lagging" { // the group reads all records through its catch-up stream
@@ -118,7 +118,7 @@ func TestACleanStopKeepsThousandsOfUnfinishedRecords(t *testing.T) {
 }
 
 // continueFromBackup replaces the archive with a copy, and wipes Redis.
-func (w *world) continueFromBackup() {
+func (w *testEnv) continueFromBackup() {
 	file := openFile(w.t)
 	plan, err := backup.Plan(w.ctx, backup.Store{Archive: file}, backup.Store{Archive: w.store}, name)
 	must(w.t, err)
@@ -136,7 +136,7 @@ func TestLongCleanStopAndBackupKeepLargePositions(t *testing.T) {
 		"the records exceed one restore script": {groups: 10, records: 4, size: 1_000_000},
 	} {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			p := w.start()
 			unfinished, done := p.addForKey("slow", c.records, c.size), p.addForKey("fast", 3, 1)
 			for i := range c.groups {
@@ -145,7 +145,7 @@ func TestLongCleanStopAndBackupKeepLargePositions(t *testing.T) {
 			p.stop()
 			w.continueFromBackup()
 			p = w.start()
-			p.sweep()
+			p.archiveAndTrim()
 			for i := range c.groups {
 				wantOnlyPending(p, p.stream.Group(strconv.Itoa(i)), len(unfinished))
 			}
@@ -153,11 +153,11 @@ func TestLongCleanStopAndBackupKeepLargePositions(t *testing.T) {
 	}
 }
 
-func TestABackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
-	w := newWorld(t)
-	p, ids := finished(w, 2)
-	failing(p, ids, evtlog.Dead("bad"))
-	finishOnly(p, p.stream.Dead().Group("alerts"), plain, nil, []evtid.ID{letters(p)[0].ID})
+func TestBackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
+	w := newTestEnv(t)
+	p, ids := startCaughtUp(w, 2)
+	replayWithFailure(p, ids, evtlog.Dead("bad"))
+	finishOnly(p, p.stream.Dead().Group("alerts"), plain, nil, []evtid.ID{listDeadLetters(p)[0].ID})
 	p.stop()
 	w.continueFromBackup()
 	p = w.start()
@@ -182,8 +182,8 @@ func (volatileHost) Configure(_ context.Context, cfg runtime.StreamConfig) (runt
 func (volatileHost) Ephemeral() bool { return true }
 func (volatileHost) Close() error    { return nil }
 
-func TestAStopFailsIfItLosesThePositions(t *testing.T) {
-	w := newWorld(t)
+func TestStopFailsIfItLosesThePositions(t *testing.T) {
+	w := newTestEnv(t)
 	started, err := bridge.StartOnHost(w.ctx, runtime.Config{
 		Redis: runtime.Redis{URL: w.url}, Logger: slog.New(slog.DiscardHandler),
 		Archive: &faultyArchive{Archive: w.store, rejects: name.Positions()},
@@ -193,9 +193,9 @@ func TestAStopFailsIfItLosesThePositions(t *testing.T) {
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name})
 	must(t, err)
-	p := &process{world: w, rt: rt, stream: stream}
+	p := &process{testEnv: w, rt: rt, stream: stream}
 	finishOnly(p, p.group(), plain, nil, p.add(1))
-	if err := rt.Stop(w.ctx); !errors.Is(err, errAway) {
+	if err := rt.Stop(w.ctx); !errors.Is(err, errArchiveUnavailable) {
 		t.Errorf("Stop returned %v, want the error of the archive", err)
 	}
 }

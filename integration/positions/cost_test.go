@@ -20,13 +20,13 @@ import (
 )
 
 func TestUnchangedPositionsAreNotStoredAgain(t *testing.T) {
-	w := newWorld(t)
-	p, ids := finished(w, 20)
-	failing(p, ids, errFails)
+	w := newTestEnv(t)
+	p, ids := startCaughtUp(w, 20)
+	replayWithFailure(p, ids, errFails)
 	p.stop()
 	w.wipe()
 	p = w.start()
-	p.sweep()
+	p.archiveAndTrim()
 	p.stop()
 	if n := p.archive.writes.Load(); n != 0 {
 		t.Errorf("a start, a restore and a stop have written %d times", n)
@@ -34,14 +34,14 @@ func TestUnchangedPositionsAreNotStoredAgain(t *testing.T) {
 }
 
 func TestSnapshotsOfEarlierMinutesAreDropped(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	old, err := evtid.Before(time.Now().Add(-time.Hour))
 	must(t, err)
 	text, err := json.Marshal(struct{}{})
 	must(t, err)
 	_, err = w.store.Append(w.ctx, name.Positions(), evtid.ID{}, []evtlog.Record{{ID: old, Fields: []evtlog.Field{evtlog.F("data", string(text))}}})
 	must(t, err)
-	finished(w, 1)
+	startCaughtUp(w, 1)
 	var f archive.Floor
 	f, err = w.store.Floor(w.ctx, name.Positions())
 	if err != nil || f.Deleted.Less(old) {
@@ -51,12 +51,12 @@ func TestSnapshotsOfEarlierMinutesAreDropped(t *testing.T) {
 
 // checkCountingConn counts the runtime's checks of the stream, which happen once a second. The test
 // uses the count as its clock.
-type monitored struct {
+type checkCountingConn struct {
 	net.Conn
 	checks *atomic.Int64
 }
 
-func (c monitored) Write(p []byte) (int, error) {
+func (c checkCountingConn) Write(p []byte) (int, error) {
 	if bytes.Contains(p, []byte(name.Key()+"\r\n$4\r\nFULL\r\n")) {
 		c.checks.Add(1)
 	}
@@ -80,12 +80,12 @@ func useWithGroups(p *process, stream *runtime.Stream) {
 // that it covers one routine cycle of an idle stream.
 func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
 	long.Test(t)
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.ctx = t.Context()
 	var checks atomic.Int64
 	w.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return monitored{c, &checks}, err
+		return checkCountingConn{c, &checks}, err
 	}
 	awaitChecks := func(n int) {
 		for range n {

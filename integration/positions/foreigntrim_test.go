@@ -10,27 +10,27 @@ import (
 )
 
 // The group reads past the trim, and Redis is lost before an archiver has noticed the trim.
-func TestAStoredPositionDoesNotPassATrimByAnotherProgram(t *testing.T) {
-	w := newWorld(t)
-	writer, _ := finished(w, 5)
+func TestStoredPositionDoesNotPassATrimByAnotherProgram(t *testing.T) {
+	w := newTestEnv(t)
+	writer, _ := startCaughtUp(w, 5)
 	writer.stop()
 	writer = w.start()
 	unread := writer.add(15)
-	writer.sweep()
+	writer.archiveAndTrim()
 	writer.stop()
 	passTrimAndWipe(w, unread)
 }
 
 // This test simulates an archiver that was killed after a wipe, between its first batch and its
 // first checkpoint.
-func TestAStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
-	w := newWorld(t)
-	writer, _ := finished(w, 5)
+func TestStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
+	w := newTestEnv(t)
+	writer, _ := startCaughtUp(w, 5)
 	writer.stop()
 	w.wipe()
 	writer = w.start()
 	unread := writer.add(15)
-	writer.sweep()
+	writer.archiveAndTrim()
 	writer.stop()
 	w.redis.Do("DEL", redislog.CheckpointKey(name))
 	passTrimAndWipe(w, unread)
@@ -38,7 +38,7 @@ func TestAStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
 
 // passTrimAndWipe trims the first 5 of 15 unread records, and lets the group skip them while no
 // archiver runs. After a wipe, the group must receive all 15 records.
-func passTrimAndWipe(w *world, unread []evtlog.ID) {
+func passTrimAndWipe(w *testEnv, unread []evtlog.ID) {
 	w.redis.Do("XTRIM", name.Key(), "MAXLEN", "10")
 	reader, h := w.startWith(&faultyArchive{Archive: w.store}, true), &handler{}
 	reader.consume(h, plain)

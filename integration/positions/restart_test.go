@@ -17,7 +17,7 @@ var plain runtime.ConsumerConfig
 
 // threeRestarts checks that three restarts with an empty Redis cause no redelivery. The first stop
 // immediately follows the last delivery, so that the stop itself must store the final position.
-func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe func()) {
+func threeRestarts(w *testEnv, cfg runtime.ConsumerConfig, deadLetters bool, wipe func()) {
 	p := w.start()
 	if cfg.Start == evtlog.FromNew {
 		p.add(5)
@@ -35,14 +35,14 @@ func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe 
 		wipe()
 		p = w.start()
 		p.consume(h, cfg)
-		p.sweep()
+		p.archiveAndTrim()
 		must(w.t, p.rt.Drain(w.ctx))
-		if rewound, restored := eventsOf[notice.Rewound](p), eventsOf[notice.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
+		if rewound, restored := noticesOf[notice.Rewound](p), noticesOf[notice.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
 			w.t.Errorf("want one event of each kind: %+v, %+v", rewound, restored)
 		}
 	}
 	h.expect(w.t, append(ids, p.catchUp(h)))
-	if got := letters(p); len(got) != len(h.errs) {
+	if got := listDeadLetters(p); len(got) != len(h.errs) {
 		w.t.Errorf("the dead letters are %+v", got)
 	}
 }
@@ -51,7 +51,7 @@ func rewoundOf(events []notice.Rewound) int {
 	return len(slices.DeleteFunc(events, func(e notice.Rewound) bool { return e.Stream != name }))
 }
 
-func letters(p *process) (all []runtime.DeadLetter) {
+func listDeadLetters(p *process) (all []runtime.DeadLetter) {
 	for l, err := range p.stream.Admin().DeadLetters(p.ctx) {
 		must(p.t, err)
 		all = append(all, l)
@@ -59,13 +59,13 @@ func letters(p *process) (all []runtime.DeadLetter) {
 	return all
 }
 
-func TestNothingComesAgainAfterACleanStop(t *testing.T) {
+func TestNothingIsRedeliveredAfterACleanStop(t *testing.T) {
 	t.Parallel()
 	for kind, cfg := range map[string]runtime.ConsumerConfig{
 		"plain": plain, "ordered": {Ordered: true, Workers: 4}, "from new": {Start: evtlog.FromNew}, "dead letters": plain,
 	} {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			threeRestarts(w, cfg, kind == "dead letters", w.wipe)
 		})
 	}
@@ -73,13 +73,13 @@ func TestNothingComesAgainAfterACleanStop(t *testing.T) {
 
 // startCaughtUp returns a process whose group has acknowledged n records and has no running
 // consumer.
-func finished(w *world, n int) (*process, []evtid.ID) {
+func startCaughtUp(w *testEnv, n int) (*process, []evtid.ID) {
 	p := w.start()
 	ids := p.add(n)
 	c := p.consume(&handler{}, plain)
 	must(w.t, c.Drain(w.ctx))
 	must(w.t, c.Stop(w.ctx))
-	p.sweep()
+	p.archiveAndTrim()
 	return p, ids
 }
 
@@ -87,10 +87,10 @@ func finished(w *world, n int) (*process, []evtid.ID) {
 // new process. It runs once with an empty Redis and once with a snapshot from before the change.
 func afterEachLoss(t *testing.T, change, check func(p *process, ids []evtid.ID)) {
 	t.Parallel()
-	for kind, lose := range map[string]func(*world){"wipe": (*world).wipe, "old snapshot": (*world).comeBack} {
+	for kind, lose := range map[string]func(*testEnv){"wipe": (*testEnv).wipe, "old snapshot": (*testEnv).restartFromSnapshot} {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
-			p, ids := finished(w, 20)
+			w := newTestEnv(t)
+			p, ids := startCaughtUp(w, 20)
 			w.save()
 			change(p, ids)
 			p.crash()
@@ -105,9 +105,9 @@ func seek(p *process, after evtid.ID) {
 	must(p.t, err)
 }
 
-func TestADeletedGroupStaysDeleted(t *testing.T) {
+func TestDeletedGroupStaysDeleted(t *testing.T) {
 	afterEachLoss(t, func(p *process, _ []evtid.ID) { must(p.t, p.group().Delete(p.ctx)) }, func(p *process, ids []evtid.ID) {
-		p.sweep()
+		p.archiveAndTrim()
 		if _, err := p.group().Lag(p.ctx); !errors.Is(err, evtlog.ErrNoGroup) {
 			p.t.Fatalf("the group is back: %v", err)
 		}
@@ -115,11 +115,11 @@ func TestADeletedGroupStaysDeleted(t *testing.T) {
 	})
 }
 
-func TestABackwardSeekStays(t *testing.T) {
+func TestBackwardSeekSurvivesRedisLoss(t *testing.T) {
 	afterEachLoss(t, func(p *process, ids []evtid.ID) { seek(p, ids[9]) }, func(p *process, ids []evtid.ID) { p.expect(plain, ids[10:]...) })
 }
 
-func TestAForwardSeekStays(t *testing.T) {
+func TestForwardSeekSurvivesRedisLoss(t *testing.T) {
 	afterEachLoss(t, func(p *process, _ []evtid.ID) {
 		last := p.add(10)[9]
 		seek(p, last)
@@ -127,18 +127,18 @@ func TestAForwardSeekStays(t *testing.T) {
 	}, func(p *process, _ []evtid.ID) { p.expect(plain) })
 }
 
-func TestAPauseStays(t *testing.T) {
+func TestPauseSurvivesRedisLoss(t *testing.T) {
 	afterEachLoss(t, func(p *process, _ []evtid.ID) { must(p.t, p.group().Pause(p.ctx)) }, func(p *process, _ []evtid.ID) {
 		h, ids := &handler{}, p.add(3)
 		c := p.consume(h, plain)
-		wait.For(p.t, "the member to pause", func() bool { return c.Stats().Paused })
+		wait.For(p.t, "the consumer to pause", func() bool { return c.Stats().Paused })
 		h.expect(p.t, nil)
 		must(p.t, p.group().Resume(p.ctx))
 		h.expect(p.t, append(ids, p.catchUp(h)))
 	})
 }
 
-func TestAResumeStays(t *testing.T) {
+func TestResumeSurvivesRedisLoss(t *testing.T) {
 	afterEachLoss(t, func(p *process, _ []evtid.ID) {
 		must(p.t, p.group().Pause(p.ctx))
 		p.save()
@@ -148,7 +148,7 @@ func TestAResumeStays(t *testing.T) {
 
 // replayWithFailure redelivers all records to a consumer whose handler returns err for the second
 // record.
-func failing(p *process, ids []evtid.ID, err error) {
+func replayWithFailure(p *process, ids []evtid.ID, err error) {
 	seek(p, evtid.ID{})
 	h := &handler{errs: map[evtid.ID]error{ids[1]: err}}
 	c := p.consume(h, plain)
@@ -156,10 +156,10 @@ func failing(p *process, ids []evtid.ID, err error) {
 	must(p.t, c.Stop(p.ctx))
 }
 
-func TestOnlyThePendingRecordComesAgain(t *testing.T) {
+func TestOnlyThePendingRecordIsRedelivered(t *testing.T) {
 	afterEachLoss(t, func(p *process, ids []evtid.ID) {
-		failing(p, ids, errFails)
-		p.sweep()
+		replayWithFailure(p, ids, errFails)
+		p.archiveAndTrim()
 	}, func(p *process, ids []evtid.ID) {
 		d := p.expect(plain, ids[1]).all()[0]
 		if n, _ := d.Get("n"); d.Attempts != 2 || n != "1" {
@@ -168,28 +168,28 @@ func TestOnlyThePendingRecordComesAgain(t *testing.T) {
 	})
 }
 
-func TestARetriedLetterThatWaitsComesAgain(t *testing.T) {
+func TestRetriedDeadLetterThatWaitsIsRedelivered(t *testing.T) {
 	afterEachLoss(t, func(p *process, ids []evtid.ID) {
-		failing(p, ids, evtlog.Dead("bad"))
-		must(p.t, p.stream.Dead().WaitArchived(p.ctx, letters(p)[0].ID))
-		must(p.t, p.group().Retry(p.ctx, letters(p)...))
+		replayWithFailure(p, ids, evtlog.Dead("bad"))
+		must(p.t, p.stream.Dead().WaitArchived(p.ctx, listDeadLetters(p)[0].ID))
+		must(p.t, p.group().Retry(p.ctx, listDeadLetters(p)...))
 	}, func(p *process, ids []evtid.ID) { p.expect(runtime.ConsumerConfig{Ordered: true}, ids[1]) })
 }
 
-func TestTheRecordOfALostLetterComesAgain(t *testing.T) {
-	w := newWorld(t)
+func TestRecordOfALostDeadLetterIsRedelivered(t *testing.T) {
+	w := newTestEnv(t)
 	p := w.startWith(&faultyArchive{Archive: w.store, rejects: name.Dead()}, false)
 	ids := p.add(20)
 	must(t, p.consume(&handler{}, plain).Stop(w.ctx))
-	failing(p, ids, evtlog.Dead("bad"))
-	p.sweep()
+	replayWithFailure(p, ids, evtlog.Dead("bad"))
+	p.archiveAndTrim()
 	p.crash()
 	w.wipe()
 	w.start().expect(plain, ids[1])
 }
 
-func TestTheRecordsBehindAFailedOneKeepTheirOrder(t *testing.T) {
-	w := newWorld(t)
+func TestRecordsBehindAFailedOneKeepTheirOrder(t *testing.T) {
+	w := newTestEnv(t)
 	p, ordered := w.start(), runtime.ConsumerConfig{Ordered: true}
 	ids := p.add(30)
 	h := &handler{errs: map[evtid.ID]error{ids[1]: errFails}}
@@ -204,8 +204,8 @@ func TestTheRecordsBehindAFailedOneKeepTheirOrder(t *testing.T) {
 	}
 }
 
-func TestANewGroupKeepsItsStart(t *testing.T) {
-	w := newWorld(t)
+func TestNewGroupKeepsItsStart(t *testing.T) {
+	w := newTestEnv(t)
 	p, fromNew := w.start(), runtime.ConsumerConfig{Start: evtlog.FromNew}
 	must(t, p.stream.WaitArchived(w.ctx, p.add(5)[4]))
 	must(t, p.consume(&handler{}, fromNew).Stop(w.ctx))
@@ -216,9 +216,9 @@ func TestANewGroupKeepsItsStart(t *testing.T) {
 	w.start().expect(fromNew, ids...)
 }
 
-func TestAGroupWithoutAMemberComesBack(t *testing.T) {
-	w := newWorld(t)
-	p, ids := finished(w, 20)
+func TestGroupWithoutAConsumerIsRestored(t *testing.T) {
+	w := newTestEnv(t)
+	p, ids := startCaughtUp(w, 20)
 	p.add(3)
 	p.stop()
 	for range 2 {
@@ -231,9 +231,9 @@ func TestAGroupWithoutAMemberComesBack(t *testing.T) {
 	}
 }
 
-func TestADeletedStreamHasNoGroups(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 20)
+func TestDeletedStreamHasNoGroups(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 20)
 	must(t, p.group().Pause(w.ctx))
 	must(t, p.stream.Delete(w.ctx))
 	p.stop()
@@ -244,27 +244,27 @@ func TestADeletedStreamHasNoGroups(t *testing.T) {
 	p.expect(runtime.ConsumerConfig{Start: evtlog.FromNew})
 }
 
-func TestDELOfTheLiveStreamDeletesNoGroup(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 20)
+func TestDELOfTheRedisStreamDeletesNoGroup(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 20)
 	ids := p.add(3)
-	p.sweep()
+	p.archiveAndTrim()
 	w.redis.Do("DEL", name.Key())
-	p.sweep()
+	p.archiveAndTrim()
 	p.stop()
 	w.start().expect(plain, ids...)
 }
 
-func TestAnExpiredPendingRecordIsReported(t *testing.T) {
-	w := newWorld(t)
-	p, ids := finished(w, 20)
-	failing(p, ids, errFails)
+func TestExpiredPendingRecordIsReported(t *testing.T) {
+	w := newTestEnv(t)
+	p, ids := startCaughtUp(w, 20)
+	replayWithFailure(p, ids, errFails)
 	p.stop()
 	w.wipe()
 	must(t, w.store.Drop(w.ctx, name, archive.Floor{Deleted: ids[5]}))
 	p = w.start()
 	p.expect(plain)
-	if lost := eventsOf[notice.Lost](p); len(lost) != 1 || lost[0].To != ids[1] || lost[0].Group != "g" {
+	if lost := noticesOf[notice.Lost](p); len(lost) != 1 || lost[0].To != ids[1] || lost[0].Group != "g" {
 		t.Errorf("the reports are %+v", lost)
 	}
 }

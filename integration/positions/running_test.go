@@ -19,7 +19,7 @@ import (
 )
 
 // startLoad appends continuously until stop is called. stop returns the acknowledged IDs.
-func (p *process) underLoad() (stop func() []evtid.ID) {
+func (p *process) startLoad() (stop func() []evtid.ID) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	done := make(chan []evtid.ID)
 	go func() {
@@ -39,12 +39,12 @@ func (p *process) underLoad() (stop func() []evtid.ID) {
 
 // waitForStoredProgress waits for a new delivery, and then until the position in the archive covers
 // that record. It returns the record's ID.
-func (p *process) storedOnce(h *handler) evtid.ID {
+func (p *process) waitForStoredProgress(h *handler) evtid.ID {
 	before := len(h.got())
 	wait.For(p.t, "a delivery", func() bool { return len(h.got()) > before })
 	id := slices.MaxFunc(h.got(), evtid.ID.Compare)
 	wait.For(p.t, "a stored position", func() bool {
-		at := p.stored()
+		at := p.storedPosition()
 		return !at.Read.Less(id) && (len(at.Unfinished) == 0 || id.Less(at.Unfinished[0].ID))
 	})
 	return id
@@ -52,10 +52,10 @@ func (p *process) storedOnce(h *handler) evtid.ID {
 
 // losses lists the ways in which Redis can lose data while processes run. prepare saves the state
 // that survives, and lose reverts Redis to that state.
-var losses = map[string]func(w *world) (prepare, lose func()){
-	"FLUSHALL":     func(w *world) (prepare, lose func()) { return func() {}, w.wipe },
-	"old snapshot": func(w *world) (prepare, lose func()) { return w.save, w.comeBack },
-	"old replica": func(w *world) (prepare, lose func()) {
+var losses = map[string]func(w *testEnv) (prepare, lose func()){
+	"FLUSHALL":     func(w *testEnv) (prepare, lose func()) { return func() {}, w.wipe },
+	"old snapshot": func(w *testEnv) (prepare, lose func()) { return w.save, w.restartFromSnapshot },
+	"old replica": func(w *testEnv) (prepare, lose func()) {
 		replica, proxy := redistest.Start(w.t), faultproxy.Start(w.t, w.redis.Addr)
 		host, port, _ := strings.Cut(w.redis.Addr, ":")
 		replica.Do("REPLICAOF", host, port)
@@ -71,28 +71,28 @@ var losses = map[string]func(w *world) (prepare, lose func()){
 	},
 }
 
-func TestALossUnderLoadRepeatsNothingThatWasStored(t *testing.T) {
+func TestLossUnderLoadRedeliversNothingBelowStoredPosition(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	for kind, loss := range losses {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			prepare, lose := loss(w)
 			// Both processes archive, store and consume.
 			cfg := runtime.StreamConfig{Name: name, Archive: w.store, Durability: runtime.Commit, Retention: evtlog.KeepLast(100)}
 			p, other, h := w.open(cfg), w.open(cfg), &handler{}
 			p.consume(h, plain)
 			other.consume(h, plain)
-			stop := p.underLoad()
-			p.storedOnce(h)
+			stop := p.startLoad()
+			p.waitForStoredProgress(h)
 			prepare()
-			stored := p.storedOnce(h)
+			stored := p.waitForStoredProgress(h)
 			before := len(h.got())
 			lose()
 			wait.For(t, "the restore", func() bool {
-				return len(eventsOf[notice.GroupRestored](p))+len(eventsOf[notice.GroupRestored](other)) > 0
+				return len(noticesOf[notice.GroupRestored](p))+len(noticesOf[notice.GroupRestored](other)) > 0
 			})
-			p.storedOnce(h)
+			p.waitForStoredProgress(h)
 			appended := stop()
 			wait.For(t, "all records", func() bool { return h.has(appended) })
 			if oldest := slices.MinFunc(h.got()[before:], evtid.ID.Compare); !stored.Less(oldest) {
@@ -102,9 +102,9 @@ func TestALossUnderLoadRepeatsNothingThatWasStored(t *testing.T) {
 	}
 }
 
-func TestAMemberWithoutTheArchiveIsCorrected(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 20)
+func TestConsumerWithoutTheArchiveIsCorrected(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 20)
 	ids := p.add(3)
 	p.stop()
 	w.wipe()
@@ -114,17 +114,17 @@ func TestAMemberWithoutTheArchiveIsCorrected(t *testing.T) {
 	wait.For(t, "the records that the group had not read", func() bool { return h.has(ids) })
 }
 
-func TestThePositionOfAMemberWithoutTheArchiveIsStored(t *testing.T) {
-	w := newWorld(t)
+func TestPositionOfAConsumerWithoutTheArchiveIsStored(t *testing.T) {
+	w := newTestEnv(t)
 	p, member := w.start(), w.startWithoutArchive()
 	ids := p.add(20)
 	must(t, member.consume(&handler{}, plain).Drain(w.ctx))
 	must(t, p.stream.WaitArchived(w.ctx, ids[19]))
-	wait.For(t, "a regular pass", func() bool { return p.stored().Read == ids[19] })
+	wait.For(t, "a regular pass", func() bool { return p.storedPosition().Read == ids[19] })
 }
 
-func TestAProcessThatOnlyConsumesStoresItsPosition(t *testing.T) {
-	w := newWorld(t)
+func TestProcessThatOnlyConsumesStoresItsPosition(t *testing.T) {
+	w := newTestEnv(t)
 	p := w.start()
 	p.add(20)
 	p.stop()
@@ -135,26 +135,26 @@ func TestAProcessThatOnlyConsumesStoresItsPosition(t *testing.T) {
 	w.start().expect(plain)
 }
 
-func TestAChangeWithoutTheArchiveIsStoredOrReported(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 5)
+func TestChangeWithoutTheArchiveIsStoredOrReported(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 5)
 	operator := w.startWithoutArchive()
 	must(t, operator.group().Pause(w.ctx))
-	if !p.stored().Paused && len(eventsOf[notice.PositionsNotStored](operator)) == 0 { // a stall may cause the report
+	if !p.storedPosition().Paused && len(noticesOf[notice.PositionsNotStored](operator)) == 0 { // a stall may cause the report
 		t.Error("the pause is neither stored nor reported")
 	}
 	wait.For(t, "the confirmation", func() bool { return w.redis.Do("HEXISTS", redislog.PositionsVersionKey(name), "stored") == ":1" })
 	p.stop()
 	operator = w.startWithoutArchive()
 	must(t, operator.group().Resume(w.ctx))
-	if got := eventsOf[notice.PositionsNotStored](operator); len(got) != 1 || got[0].Group != "g" {
+	if got := noticesOf[notice.PositionsNotStored](operator); len(got) != 1 || got[0].Group != "g" {
 		t.Errorf("the reports are %+v", got)
 	}
 }
 
-func TestAChangeThatRedisLosesIsMadeAgain(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 5)
+func TestChangeThatRedisLosesIsMadeAgain(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 5)
 	p.stop()
 	a := &faultyArchive{Archive: w.store}
 	p = w.startWith(a, true)
@@ -168,17 +168,17 @@ func TestAChangeThatRedisLosesIsMadeAgain(t *testing.T) {
 	}
 	a.beforeCall.Store(&wipeIfPaused)
 	must(t, p.group().Pause(w.ctx))
-	if !p.lag().Paused || !p.stored().Paused {
-		t.Errorf("the pause is undone: %+v", p.stored())
+	if !p.lag().Paused || !p.storedPosition().Paused {
+		t.Errorf("the pause is undone: %+v", p.storedPosition())
 	}
 }
 
-func TestAnOutageOfTheArchiveStopsNoConsumer(t *testing.T) {
-	w := newWorld(t)
-	p, _ := finished(w, 5)
+func TestOutageOfTheArchiveStopsNoConsumer(t *testing.T) {
+	w := newTestEnv(t)
+	p, _ := startCaughtUp(w, 5)
 	p.stop()
 	a := &faultyArchive{Archive: w.store}
-	a.away.Store(true)
+	a.isUnavailable.Store(true)
 	p = w.startWith(a, false)
 	old, fresh := &handler{}, &handler{}
 	p.consume(old, plain)
@@ -187,48 +187,48 @@ func TestAnOutageOfTheArchiveStopsNoConsumer(t *testing.T) {
 	w.redis.Do("XADD", name.Key(), "*", "n", "1")
 	wait.For(t, "both groups to get the record", func() bool { return len(old.got()) == 1 && len(fresh.got()) == 1 })
 
-	if err := p.group().Pause(w.ctx); !errors.Is(err, errAway) || !p.lag().Paused {
+	if err := p.group().Pause(w.ctx); !errors.Is(err, errArchiveUnavailable) || !p.lag().Paused {
 		t.Errorf("Pause must pause, and say that the archive lacks that: %v", err)
 	}
-	a.away.Store(false)
-	wait.For(t, "the pause to be stored", func() bool { return p.stored().Paused })
+	a.isUnavailable.Store(false)
+	wait.For(t, "the pause to be stored", func() bool { return p.storedPosition().Paused })
 }
 
-func TestAMemberWaitsIfRedisIsLostWhileTheArchiveIsAway(t *testing.T) {
+func TestConsumerWaitsIfRedisIsLostWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
-	for kind, lose := range map[string]func(*world){"wipe": (*world).wipe, "old snapshot": (*world).comeBack} {
+	for kind, lose := range map[string]func(*testEnv){"wipe": (*testEnv).wipe, "old snapshot": (*testEnv).restartFromSnapshot} {
 		t.Run(kind, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			p, h := w.start(), &handler{}
 			c := p.consume(h, plain)
 			w.save()
 			ids := p.add(20)
 			must(t, c.Drain(w.ctx))
-			p.sweep()
-			p.archive.away.Store(true)
+			p.archiveAndTrim()
+			p.archive.isUnavailable.Store(true)
 			lose(w)
-			wait.For(t, "the member to name the reason", func() bool {
-				return slices.ContainsFunc(degradedMembers(p), func(err error) bool { return errors.Is(err, errAway) })
+			wait.For(t, "the consumer to name the reason", func() bool {
+				return slices.ContainsFunc(degradedConsumers(p), func(err error) bool { return errors.Is(err, errArchiveUnavailable) })
 			})
-			if _, err := p.group().Seek(w.ctx, evtid.Max); !errors.Is(err, errAway) {
+			if _, err := p.group().Seek(w.ctx, evtid.Max); !errors.Is(err, errArchiveUnavailable) {
 				t.Errorf("Seek: %v", err)
 			}
 			if kind == "wipe" {
-				if _, err := p.stream.Admin().Lags(w.ctx); !errors.Is(err, errAway) {
+				if _, err := p.stream.Admin().Lags(w.ctx); !errors.Is(err, errArchiveUnavailable) {
 					t.Errorf("Lags must not say that the stream has no groups: %v", err)
 				}
 				if w.redis.Do("EXISTS", name.CatchUpStream("g")) != ":0" {
-					t.Error("the member has created its group")
+					t.Error("the consumer has created its group")
 				}
 			}
-			p.archive.away.Store(false)
+			p.archive.isUnavailable.Store(false)
 			h.expect(t, append(ids, p.catchUp(h)))
 		})
 	}
 }
 
-// degradedMembers returns the reasons for which members are Degraded.
-func degradedMembers(p *process) (reasons []error) {
+// degradedConsumers returns the reasons for which consumers are Degraded.
+func degradedConsumers(p *process) (reasons []error) {
 	for _, c := range p.rt.Health().Components {
 		if strings.Contains(c.Path, "/group/") && c.State == notice.Degraded {
 			reasons = append(reasons, c.Err)
@@ -237,17 +237,17 @@ func degradedMembers(p *process) (reasons []error) {
 	return reasons
 }
 
-func TestAPausedMemberStaysPausedThroughAWipe(t *testing.T) {
-	w := newWorld(t)
+func TestPausedConsumerStaysPausedThroughAWipe(t *testing.T) {
+	w := newTestEnv(t)
 	p, h := w.start(), &handler{}
 	c := p.consume(h, plain)
 	must(t, p.group().Pause(w.ctx))
 	p.add(5)
-	p.sweep()
-	p.archive.away.Store(true)
+	p.archiveAndTrim()
+	p.archive.isUnavailable.Store(true)
 	w.wipe()
-	wait.For(t, "the member to notice", func() bool { return !c.Stats().Paused })
-	p.archive.away.Store(false)
-	wait.For(t, "the member to pause again", func() bool { return c.Stats().Paused })
+	wait.For(t, "the consumer to notice", func() bool { return !c.Stats().Paused })
+	p.archive.isUnavailable.Store(false)
+	wait.For(t, "the consumer to pause again", func() bool { return c.Stats().Paused })
 	h.expect(t, nil)
 }

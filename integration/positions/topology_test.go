@@ -14,8 +14,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestGroupsComeBackFromANodeAboveABucket(t *testing.T) {
-	w, bucket := newWorld(t), t.TempDir()
+func TestGroupsAreRestoredFromANodeAboveABucket(t *testing.T) {
+	w, bucket := newTestEnv(t), t.TempDir()
 	node, err := replica.Start(w.ctx, replica.Config{Dir: t.TempDir(), Name: "a", Cluster: "shop", Bootstrap: true, Listen: "127.0.0.1:0"})
 	must(t, err)
 	t.Cleanup(func() { must(t, node.Stop(wait.Context(t))) })
@@ -29,12 +29,12 @@ func TestGroupsComeBackFromANodeAboveABucket(t *testing.T) {
 	p := start()
 	ids := p.add(20)
 	must(t, p.consume(&handler{}, plain).Stop(w.ctx))
-	failing(p, ids, errFails)
+	replayWithFailure(p, ids, errFails)
 	p.stop()
 	w.wipe()
 	// The erasure moves all records to the bucket, the pending one too.
 	p = start()
-	p.sweep()
+	p.archiveAndTrim()
 	if n, err := p.stream.Erase(w.ctx, "5"); n != 2 || err != nil {
 		t.Fatalf("Erase = %d, %v", n, err)
 	}
@@ -51,13 +51,13 @@ func TestGroupsComeBackFromANodeAboveABucket(t *testing.T) {
 	must(t, p.stream.Delete(w.ctx))
 }
 
-func TestAnErasedPendingRecordDoesNotComeBack(t *testing.T) {
-	w := newWorld(t)
+func TestErasedPendingRecordIsNotRestored(t *testing.T) {
+	w := newTestEnv(t)
 	var err error
 	w.store, err = history.New(w.store, history.Config{Bucket: t.TempDir()})
 	must(t, err)
-	p, ids := finished(w, 10)
-	failing(p, ids, errFails)
+	p, ids := startCaughtUp(w, 10)
+	replayWithFailure(p, ids, errFails)
 	p.stop()
 	w.wipe()
 	p = w.open(runtime.StreamConfig{Name: name, Archive: w.store, ReadOnly: true})
@@ -67,10 +67,10 @@ func TestAnErasedPendingRecordDoesNotComeBack(t *testing.T) {
 	w.open(runtime.StreamConfig{Name: name, Archive: w.store}).expect(plain)
 }
 
-func TestGroupsComeBackInARedisCluster(t *testing.T) {
+func TestGroupsAreRestoredInARedisCluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, 3)
-	w := &world{t: t, ctx: wait.Context(t), url: cluster.URL(), store: openFile(t)}
+	w := &testEnv{t: t, ctx: wait.Context(t), url: cluster.URL(), store: openFile(t)}
 	threeRestarts(w, plain, true, func() {
 		for _, master := range cluster.Masters {
 			master.Do("FLUSHALL")

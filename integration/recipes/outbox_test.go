@@ -95,7 +95,7 @@ func (s *shop) wantEachOnce(stream *runtime.Stream, n int) {
 	}
 }
 
-func TestARelayThatIsCutOffBeforeItDeletesItsRowsSendsNoneTwice(t *testing.T) {
+func TestInterruptedRelaySendsNoRowTwice(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.insert(2, 60)
@@ -122,7 +122,7 @@ func TestARelayThatIsCutOffBeforeItDeletesItsRowsSendsNoneTwice(t *testing.T) {
 	s.wantEachOnce(stream, 250)
 }
 
-func TestARelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
+func TestRelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	s.archive.SetHook(func(_ context.Context, step archivetest.Step) error {

@@ -57,8 +57,11 @@ func relayBatch(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 		return err
 	}
 	records, err := readRows(ctx, db)
-	if err != nil || len(records) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(records) == 0 {
+		return nil
 	}
 	_, _, err = stream.AppendAtomic(ctx, evtlog.Precondition{IfLast: &last}, records...)
 	return err

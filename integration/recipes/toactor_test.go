@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestTheReplyOfAnActorAcknowledgesRetriesOrDeadLetters(t *testing.T) {
+func TestReplyOfAnActorAcknowledgesRetriesOrDeadLetters(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	system := actor.NewActorSystem()

@@ -52,7 +52,7 @@ func TestStopKeepsRecordsWithBatchDurability(t *testing.T) {
 				add(t, s)
 			}
 			stop(t, rt, s)
-			if found := len(ids(t, wantFree(t, dir))); found != records {
+			if found := len(ids(t, wantUnlocked(t, dir))); found != records {
 				t.Errorf("%d of %d acknowledged records are left", found, records)
 			}
 		})

@@ -24,9 +24,9 @@ import (
 
 // consumerEnv names an environment variable. If the variable contains a consumerProcessConfig as
 // JSON, the test binary runs consumers instead of tests. This gives a test a real process to kill.
-const memberEnv = "EVTLOG_TEST_MEMBER"
+const consumerEnv = "EVTLOG_TEST_MEMBER"
 
-type memberConfig struct {
+type consumerProcessConfig struct {
 	URL     string
 	Name    string
 	Node    int
@@ -41,35 +41,35 @@ const (
 	// fieldWork is how long the handler takes.
 	fieldWork = "work"
 	// fieldIgnoreCancel makes the handler ignore the cancellation of its context.
-	fieldDeaf = "deaf"
+	fieldIgnoreCancel = "deaf"
 )
 
 // A consumer process reports to the test through lines on its standard output, which begin with
 // these words. Times are Unix nanoseconds.
 const (
-	sayReady = "ready"
+	lineReady = "ready"
 	// "begin GROUP ID BEGIN SOURCE" reports that a slow handler has started.
-	sayBegin = "begin"
+	lineBegin = "begin"
 	// "end GROUP ID BEGIN END SOURCE" reports that a handler is about to return nil.
-	sayEnd = "end"
+	lineEnd = "end"
 	// "cancelled GROUP ID BEGIN END SOURCE" reports that a handler was cancelled.
-	sayCut = "cancelled"
+	lineCancelled = "cancelled"
 	// "lost GROUP AFTER TO" reports a notice.Lost.
-	sayLost = "lost"
+	lineLost = "lost"
 	// "alive TIME" is a heartbeat, which shows that the process can reach Redis.
-	sayAlive = "alive"
+	lineAlive = "alive"
 )
 
 // runConsumerProcess is the main function of a consumer process.
-func runMember(text string) {
-	if err := serveMember(text); err != nil {
+func runConsumerProcess(text string) {
+	if err := consumeUntilTerminated(text); err != nil {
 		fmt.Fprintln(os.Stderr, "member:", err)
 		os.Exit(1)
 	}
 }
 
-func serveMember(text string) error {
-	var cfg memberConfig
+func consumeUntilTerminated(text string) error {
+	var cfg consumerProcessConfig
 	if err := json.Unmarshal([]byte(text), &cfg); err != nil {
 		return err
 	}
@@ -80,25 +80,25 @@ func serveMember(text string) error {
 		return err
 	}
 	defer probe.Close()
-	m := &memberProgram{cfg: cfg}
-	m.say(sayAlive, time.Now().UnixNano()) // handlers run before Start returns
+	m := &consumerProgram{cfg: cfg}
+	m.report(lineAlive, time.Now().UnixNano()) // handlers run before Start returns
 	rt, err := fixture.StartForTest(ctx, m.runtimeConfig())
 	if err != nil {
 		return err
 	}
-	m.say(sayReady)
-	m.beat(ctx, probe.Log(streamName))
+	m.report(lineReady)
+	m.sendHeartbeats(ctx, probe.Log(streamName))
 	stopCtx, stopped := context.WithTimeout(context.Background(), wait.Timeout)
 	defer stopped()
 	return rt.Stop(stopCtx)
 }
 
-type memberProgram struct {
-	cfg memberConfig
+type consumerProgram struct {
+	cfg consumerProcessConfig
 	mu  sync.Mutex
 }
 
-func (m *memberProgram) runtimeConfig() fixture.Process {
+func (m *consumerProgram) runtimeConfig() fixture.Process {
 	rc := fixture.Process{Redis: runtime.Redis{URL: m.cfg.URL}, Node: m.cfg.Node, Observer: m.observe}
 	c := fixture.Consumer{
 		Stream: streamName, ConsumerConfig: runtime.ConsumerConfig{Name: m.cfg.Name, MinIdle: m.cfg.MinIdle, Block: m.cfg.Block, FetchSize: m.cfg.Count, MaxDeliveries: -1, RetryMin: 10 * time.Millisecond, RetryMax: 50 * time.Millisecond},
@@ -112,44 +112,44 @@ func (m *memberProgram) runtimeConfig() fixture.Process {
 }
 
 // report writes a line with a single unbuffered write, so that a later SIGKILL cannot lose it.
-func (m *memberProgram) say(words ...any) {
+func (m *consumerProgram) report(words ...any) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	_, _ = os.Stdout.WriteString(fmt.Sprintln(words...))
 }
 
-func (m *memberProgram) observe(e notice.Notice) {
+func (m *consumerProgram) observe(e notice.Notice) {
 	if e, ok := e.(notice.Lost); ok {
-		m.say(sayLost, e.Group, e.After.Entry(), e.To.Entry())
+		m.report(lineLost, e.Group, e.After.Entry(), e.To.Entry())
 	}
 }
 
-func (m *memberProgram) handle(ctx context.Context, d evtlog.Delivery) error {
+func (m *consumerProgram) handle(ctx context.Context, d evtlog.Delivery) error {
 	began := time.Now().UnixNano()
 	if text, slow := d.Get(fieldWork); slow {
 		work, err := time.ParseDuration(text)
 		if err != nil {
 			return err
 		}
-		_, deaf := d.Get(fieldDeaf)
-		m.say(sayBegin, d.Group, d.ID, began, d.Source)
+		_, deaf := d.Get(fieldIgnoreCancel)
+		m.report(lineBegin, d.Group, d.ID, began, d.Source)
 		done := ctx.Done()
 		if deaf {
 			done = nil
 		}
 		select {
 		case <-done:
-			m.say(sayCut, d.Group, d.ID, began, time.Now().UnixNano(), d.Source)
+			m.report(lineCancelled, d.Group, d.ID, began, time.Now().UnixNano(), d.Source)
 			return context.Cause(ctx)
 		case <-time.After(work):
 		}
 	}
-	m.say(sayEnd, d.Group, d.ID, began, time.Now().UnixNano(), d.Source)
+	m.report(lineEnd, d.Group, d.ID, began, time.Now().UnixNano(), d.Source)
 	return nil
 }
 
 // sendHeartbeats queries Redis periodically and reports each success, until ctx is done.
-func (m *memberProgram) beat(ctx context.Context, probe *redislog.Log) {
+func (m *consumerProgram) sendHeartbeats(ctx context.Context, probe *redislog.Log) {
 	tick := time.NewTicker(m.cfg.MinIdle / 20)
 	defer tick.Stop()
 	for {
@@ -158,27 +158,27 @@ func (m *memberProgram) beat(ctx context.Context, probe *redislog.Log) {
 			return
 		case <-tick.C:
 			if _, err := probe.Last(ctx); err == nil {
-				m.say(sayAlive, time.Now().UnixNano())
+				m.report(lineAlive, time.Now().UnixNano())
 			}
 		}
 	}
 }
 
 // consumerProcess is the test's handle for a child process that runs consumers.
-type memberProcess struct {
+type consumerProcess struct {
 	t     *testing.T
-	cfg   memberConfig
+	cfg   consumerProcessConfig
 	cmd   *exec.Cmd
 	ready chan struct{}
 	ended chan struct{}
 	err   error // the exit error, valid once ended is closed
 	// killedAt is the time just before SIGKILL was sent, in Unix nanoseconds, or 0.
-	killed int64
+	killedAt int64
 }
 
 // startConsumerProcess starts a consumer process without waiting until it is ready. A single
 // goroutine calls onLine for each line of output.
-func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, words []string)) *memberProcess {
+func startConsumerProcess(t *testing.T, cfg consumerProcessConfig, onLine func(p *consumerProcess, words []string)) *consumerProcess {
 	t.Helper()
 	text, err := json.Marshal(cfg)
 	if err != nil {
@@ -188,8 +188,8 @@ func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, wor
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &memberProcess{t: t, cfg: cfg, cmd: exec.Command(self), ready: make(chan struct{}), ended: make(chan struct{})}
-	p.cmd.Env = append(os.Environ(), memberEnv+"="+string(text))
+	p := &consumerProcess{t: t, cfg: cfg, cmd: exec.Command(self), ready: make(chan struct{}), ended: make(chan struct{})}
+	p.cmd.Env = append(os.Environ(), consumerEnv+"="+string(text))
 	p.cmd.Stderr = os.Stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := p.cmd.StdoutPipe()
@@ -203,10 +203,10 @@ func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, wor
 		defer close(p.ended)
 		for scan := bufio.NewScanner(out); scan.Scan(); {
 			words := strings.Fields(scan.Text())
-			if len(words) > 0 && words[0] == sayReady {
+			if len(words) > 0 && words[0] == lineReady {
 				close(p.ready)
 			}
-			tell(p, words)
+			onLine(p, words)
 		}
 		p.err = p.cmd.Wait()
 	}()
@@ -217,32 +217,32 @@ func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, wor
 	return p
 }
 
-func (p *memberProcess) awaitReady() {
+func (p *consumerProcess) awaitReady() {
 	p.t.Helper()
 	select {
 	case <-p.ready:
 	case <-p.ended:
-		p.t.Fatalf("member %s ended before it was ready: %v", p.cfg.Name, p.err)
+		p.t.Fatalf("consumer %s ended before it was ready: %v", p.cfg.Name, p.err)
 	case <-time.After(wait.Timeout):
-		p.t.Fatalf("member %s is not ready", p.cfg.Name)
+		p.t.Fatalf("consumer %s is not ready", p.cfg.Name)
 	}
 }
 
 // kill sends SIGKILL and waits until all output of the process was read.
-func (p *memberProcess) kill() {
-	p.killed = time.Now().UnixNano()
+func (p *consumerProcess) kill() {
+	p.killedAt = time.Now().UnixNano()
 	_ = p.cmd.Process.Kill()
 	<-p.ended
 }
 
 // terminate sends SIGTERM, and fails the test unless the process exits successfully.
-func (p *memberProcess) terminate() {
+func (p *consumerProcess) terminate() {
 	p.t.Helper()
 	p.awaitReady() // a signal during startup would make the process fail
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	wait.Receive(p.t, "the end of member "+p.cfg.Name, p.ended)
+	wait.Receive(p.t, "the end of consumer "+p.cfg.Name, p.ended)
 	if p.err != nil {
-		p.t.Errorf("member %s: %v", p.cfg.Name, p.err)
+		p.t.Errorf("consumer %s: %v", p.cfg.Name, p.err)
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestTheErasureOfAStuckKeyRemovesItsRecordAndAllErrorTexts(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+func TestErasureOfAStuckKeyRemovesItsRecordAndAllErrorTexts(t *testing.T) {
+	w := newTestEnv(t, evtlog.Keep{})
 	stuck, other := w.addFrozen("ann"), w.addFrozen("bob")
 	w.consume(ordered)
 	w.awaitFailure(stuck, 1)
@@ -24,55 +24,55 @@ func TestTheErasureOfAStuckKeyRemovesItsRecordAndAllErrorTexts(t *testing.T) {
 	if p := w.awaitFailure(other, 1); !strings.Contains(p.LastError, "erasure") {
 		t.Errorf("after the erasure the other record is %+v", p)
 	}
-	if notes, open := w.notes(), w.openLetters(); strings.Contains(strings.Join(notes, " "), stuck.String()) || len(open) > 0 {
-		t.Errorf("notes %v, letters %v", notes, open)
+	if notes, open := w.failureState(), w.openDeadLetters(); strings.Contains(strings.Join(notes, " "), stuck.String()) || len(open) > 0 {
+		t.Errorf("notes %v, dead letters %v", notes, open)
 	}
 }
 
 func TestNoErrorTextOutlivesItsRecord(t *testing.T) {
 	t.Parallel()
-	acknowledge := func(w *world, id evtid.ID) { w.redis.Do("XACK", name.Key(), "g", id.Entry()) }
-	for title, end := range map[string]func(*world, evtid.ID) error{
-		"seek": func(w *world, id evtid.ID) error {
+	acknowledge := func(w *testEnv, id evtid.ID) { w.redis.Do("XACK", name.Key(), "g", id.Entry()) }
+	for title, end := range map[string]func(*testEnv, evtid.ID) error{
+		"seek": func(w *testEnv, id evtid.ID) error {
 			_, err := w.group.Seek(w.ctx, id)
 			return err
 		},
-		"group deleted":  func(w *world, _ evtid.ID) error { return w.group.Delete(w.ctx) },
-		"stream deleted": func(w *world, _ evtid.ID) error { return w.stream.Delete(w.ctx) },
-		"last attempt": func(w *world, _ evtid.ID) error {
+		"group deleted":  func(w *testEnv, _ evtid.ID) error { return w.group.Delete(w.ctx) },
+		"stream deleted": func(w *testEnv, _ evtid.ID) error { return w.stream.Delete(w.ctx) },
+		"last attempt": func(w *testEnv, _ evtid.ID) error {
 			w.consume(runtime.ConsumerConfig{MaxDeliveries: 2})
-			w.awaitNoNotes()
+			w.awaitNoFailureState()
 			return nil
 		},
-		"acknowledged by another program, then erased": func(w *world, id evtid.ID) error {
+		"acknowledged by another program, then erased": func(w *testEnv, id evtid.ID) error {
 			acknowledge(w, id)
 			_, err := w.stream.Erase(w.ctx, "ann")
 			return err
 		},
-		"acknowledged by another program, then a member renews": func(w *world, id evtid.ID) error {
+		"acknowledged by another program, then a member renews": func(w *testEnv, id evtid.ID) error {
 			acknowledge(w, id)
 			w.consume(runtime.ConsumerConfig{Name: "other", MinIdle: 300 * time.Millisecond})
-			w.awaitNoNotes()
+			w.awaitNoFailureState()
 			return nil
 		},
 	} {
 		t.Run(title, func(t *testing.T) {
-			w := newWorld(t, evtlog.Keep{})
+			w := newTestEnv(t, evtlog.Keep{})
 			stuck := w.addFrozen("ann")
 			member := w.consume(runtime.ConsumerConfig{})
 			w.awaitFailure(stuck, 1)
 			must(t, member.Stop(w.ctx))
 			must(t, w.group.RetryNow(w.ctx, stuck))
 			must(t, end(w, stuck))
-			if notes := w.notes(); len(notes) > 0 {
+			if notes := w.failureState(); len(notes) > 0 {
 				t.Errorf("redis still has %v", notes)
 			}
 		})
 	}
 }
 
-func TestAHealthyMemberSendsNothingAboutFailures(t *testing.T) {
-	w := newWorld(t, evtlog.Keep{})
+func TestHealthyConsumerSendsNothingAboutFailures(t *testing.T) {
+	w := newTestEnv(t, evtlog.Keep{})
 	w.consume(runtime.ConsumerConfig{Name: "healthy", MinIdle: 30 * time.Millisecond})
 	id := w.add("ann")
 	wait.For(t, "the handler", func() bool { return w.callsOf(id) > 0 })

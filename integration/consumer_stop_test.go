@@ -16,17 +16,17 @@ import (
 // A process receives SIGTERM during a two-second handler that ignores its context. The process must
 // acknowledge the handled records and exit cleanly, so that its successor receives only the
 // remaining records.
-func TestTerminateDuringAHandler(t *testing.T) {
+func TestSIGTERMLetsHandlerFinish(t *testing.T) {
 	t.Parallel()
 	const records, slow = 10, 4
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
-	live := client(t, srv)
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
+	live := openRedisLog(t, srv)
 	var ids []evtid.ID
 	for i := range records {
 		fields := []evtlog.Field{evtlog.F("v", fmt.Sprint(i))}
 		if i == slow {
-			fields = append(fields, evtlog.F(fieldWork, "2s"), evtlog.F(fieldDeaf, "1"))
+			fields = append(fields, evtlog.F(fieldWork, "2s"), evtlog.F(fieldIgnoreCancel, "1"))
 		}
 		id, err := log.Append(testContext(t), fields...)
 		if err != nil {
@@ -36,10 +36,10 @@ func TestTerminateDuringAHandler(t *testing.T) {
 	}
 	h := newHistory(time.Second, "g")
 	begun := make(chan struct{})
-	cfg := memberConfig{URL: srv.URL(), Name: "m", Node: 2, Groups: []string{"g"}, MinIdle: time.Second, Block: 100 * time.Millisecond}
-	first := startMember(t, cfg, func(p *memberProcess, words []string) {
-		h.hear(p, words)
-		if words[0] == sayBegin {
+	cfg := consumerProcessConfig{URL: srv.URL(), Name: "m", Node: 2, Groups: []string{"g"}, MinIdle: time.Second, Block: 100 * time.Millisecond}
+	first := startConsumerProcess(t, cfg, func(p *consumerProcess, words []string) {
+		h.recordLine(p, words)
+		if words[0] == lineBegin {
 			close(begun)
 		}
 	})
@@ -52,14 +52,14 @@ func TestTerminateDuringAHandler(t *testing.T) {
 		t.Errorf("%d entries are pending after the stop, want the %d that were not handled", n, records-slow-1)
 	}
 
-	second := startMember(t, cfg, h.hear)
+	second := startConsumerProcess(t, cfg, h.recordLine)
 	wait.For(t, "the successor to handle the rest", func() bool {
 		return h.handledBy("g") == records && pendingCount(t, live) == 0
 	})
 	second.terminate()
 	f := h.check(t, "g", ids, false)
-	if f.again != 0 {
-		t.Errorf("%d records were handed out again", f.again)
+	if f.redeliveries != 0 {
+		t.Errorf("%d records were handed out again", f.redeliveries)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // startEmbedded starts a runtime in dir with the in-process Redis, and opens a stream.
-func startOnStandIn(t *testing.T, dir string) (*runtime.Runtime, *runtime.Stream) {
+func startEmbedded(t *testing.T, dir string) (*runtime.Runtime, *runtime.Stream) {
 	t.Helper()
 	redis := runtime.Redis{DialTimeout: time.Hour, CommandTimeout: time.Hour}
 	rt, err := embedded.Start(testContext(t), dir, runtime.Config{Redis: redis})
@@ -34,18 +34,18 @@ func startOnStandIn(t *testing.T, dir string) (*runtime.Runtime, *runtime.Stream
 // This test exercises two limits of the in-process Redis. Filling the catch-up stream uses
 // pipelines whose replies exceed the connection's buffers, and the maximum FetchSize passes 10,000
 // IDs to the group's scripts.
-func TestGroupThatIsFarBehindOnTheStandIn(t *testing.T) {
+func TestLaggingGroupCatchesUpOnInProcessRedis(t *testing.T) {
 	t.Parallel()
 	const records = 12_000
 	dir := t.TempDir()
-	rt, stream := startOnStandIn(t, dir)
+	rt, stream := startEmbedded(t, dir)
 	record := []evtlog.Field{evtlog.F("p", strings.Repeat("x", 150))}
 	if _, err := stream.AppendBatch(testContext(t), slices.Repeat([][]evtlog.Field{record}, records)...); err != nil {
 		t.Fatal(err)
 	}
 	stop(t, rt)
 
-	_, stream = startOnStandIn(t, dir)
+	_, stream = startEmbedded(t, dir)
 	for _, count := range []int{100, 10_000} {
 		var mu sync.Mutex
 		handled := map[evtlog.ID]bool{}
@@ -68,9 +68,9 @@ func TestGroupThatIsFarBehindOnTheStandIn(t *testing.T) {
 }
 
 // A script passes all fields of a record on the Lua stack.
-func TestAtomicAppendWithTheMostFieldsOnTheStandIn(t *testing.T) {
+func TestAtomicAppendWithTheMostFieldsOnInProcessRedis(t *testing.T) {
 	t.Parallel()
-	_, stream := startOnStandIn(t, t.TempDir())
+	_, stream := startEmbedded(t, t.TempDir())
 	widest := slices.Repeat([]evtlog.Field{evtlog.F("f", "v")}, evtlog.MaxFields)
 	if _, _, err := stream.AppendAtomic(testContext(t), evtlog.Precondition{}, widest[:1], widest); err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ func (c conditionHook) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A new connection reads the key's last id from the whole log, and then sends the append a second time.
+// A new connection reads the key's last ID from the whole log, and then sends the append a second time.
 func TestIfLastFailsIfTheLastRecordIsLostAfterItWasRead(t *testing.T) {
 	t.Parallel()
 	for scenario, laterRecords := range map[string]int{"the stream stays empty": 0, "another process appends": 1} {

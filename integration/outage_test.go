@@ -22,7 +22,7 @@ import (
 // This test kills Redis while a publisher, retention, consumers and a follower are running. They
 // must back off between dials, keep their memory bounded, recover when Redis returns, and report
 // each state change once.
-func TestOutageCostsLittle(t *testing.T) {
+func TestRedisOutageCausesFewDialsAndBoundedMemory(t *testing.T) {
 	const consumers = 10
 	down, long := soak(t, 5*time.Second)
 	srv := redistest.Start(t, "--appendonly", "yes")
@@ -56,7 +56,7 @@ func TestOutageCostsLittle(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait.For(t, "a healthy start", func() bool { return rt.Health().OK() })
-	components := leaves(rt.Health()) + 1 // the follower
+	components := countLeafComponents(rt.Health()) + 1 // the follower
 	watch.reset()
 
 	heap, began := heapInUse(), time.Now()
@@ -91,7 +91,7 @@ func TestOutageCostsLittle(t *testing.T) {
 }
 
 // countLeafComponents counts the components that have no children in the supervision tree.
-func leaves(h runtime.Health) (n int) {
+func countLeafComponents(h runtime.Health) (n int) {
 	for i, c := range h.Components {
 		if i+1 == len(h.Components) || !strings.HasPrefix(h.Components[i+1].Path, c.Path+"/") {
 			n++

@@ -15,9 +15,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestAnAtomicAppendTakesRecordsWithTheMostFields(t *testing.T) {
+func TestAtomicAppendTakesRecordsWithTheMostFields(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{})
 		var want []evtlog.ID
 		for _, n := range []int{2540, evtlog.MaxFields} {
@@ -29,17 +29,17 @@ func TestAnAtomicAppendTakesRecordsWithTheMostFields(t *testing.T) {
 	})
 }
 
-func TestAnAppendWhoseIdempotencyKeyIsNotStoredLeavesNoRecord(t *testing.T) {
+func TestAppendWhoseIdempotencyKeyIsNotStoredLeavesNoRecord(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	s := open(t, srv.URL(), runtime.StreamConfig{})
 	srv.Do("ACL", "SETUSER", "default", "-set")
-	_, _, err := sendOnce(ctx, s, "request")
+	_, _, err := sendWithoutIfLast(ctx, s, "request")
 	wantError(t, err, evtlog.ErrDenied)
 	wantRecords(t, s)
 
 	srv.Do("ACL", "SETUSER", "default", "-xdel")
-	_, _, err = sendOnce(ctx, s, "request")
+	_, _, err = sendWithoutIfLast(ctx, s, "request")
 	if _, ok := errors.AsType[*evtlog.UncertainError](err); !ok {
 		t.Errorf("the record could not be removed, but the error is %v", err)
 	}
@@ -63,9 +63,9 @@ func failAfterWriting(t *testing.T, proxy *faultproxy.Proxy, meanwhile func()) {
 	})
 }
 
-func TestAnErrorOfTheScriptIsNoProofThatNothingWasWritten(t *testing.T) {
+func TestErrorOfTheScriptIsNoProofThatNothingWasWritten(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
+	onBothServers(t, func(t *testing.T, url string) {
 		proxy := faultproxy.Start(t, addrOf(url))
 		s := open(t, proxy.URL(), runtime.StreamConfig{})
 		failAfterWriting(t, proxy, func() {})

@@ -33,7 +33,7 @@ import (
 const name evtlog.StreamName = "shop/orders"
 
 // testEnv contains the Redis server and the archive that the runtimes of one test share.
-type world struct {
+type testEnv struct {
 	t     *testing.T
 	ctx   context.Context
 	redis *redistest.Server
@@ -43,10 +43,10 @@ type world struct {
 	store archive.Archive
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Parallel()
 	redis := redistest.Start(t)
-	return &world{t: t, ctx: wait.Context(t), redis: redis, url: redis.URL(), store: openFile(t)}
+	return &testEnv{t: t, ctx: wait.Context(t), redis: redis, url: redis.URL(), store: openFile(t)}
 }
 
 func openFile(t *testing.T) *archivefile.File {
@@ -63,22 +63,22 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func (w *world) wipe() { w.redis.Do("FLUSHALL") }
+func (w *testEnv) wipe() { w.redis.Do("FLUSHALL") }
 
 // save writes the snapshot that restartFromSnapshot loads.
-func (w *world) save() { w.redis.Do("SAVE") }
+func (w *testEnv) save() { w.redis.Do("SAVE") }
 
-func (w *world) comeBack() {
+func (w *testEnv) restartFromSnapshot() {
 	w.redis.Kill()
 	w.redis.Restart()
 }
 
-// stored returns the position of the group g in the archive.
-func (w *world) stored() redislog.Position {
+// storedPosition returns the position of the group g in the archive.
+func (w *testEnv) storedPosition() redislog.Position {
 	var snapshot struct{ Groups map[string]redislog.Position }
 	for r, err := range w.store.Read(w.ctx, name.Positions(), archive.Range{Reverse: true}) {
 		if errors.Is(err, evtlog.ErrGap) { // a newer snapshot replaced this one during the read
-			return w.stored()
+			return w.storedPosition()
 		}
 		must(w.t, err)
 		must(w.t, json.Unmarshal([]byte(r.Fields[0].Value), &snapshot))
@@ -89,7 +89,7 @@ func (w *world) stored() redislog.Position {
 
 // process is a runtime that has opened the stream. It represents one process of an application.
 type process struct {
-	*world
+	*testEnv
 	rt      *runtime.Runtime
 	stream  *runtime.Stream
 	archive *faultyArchive
@@ -98,11 +98,11 @@ type process struct {
 	events []notice.Notice
 }
 
-func (w *world) start() *process { return w.startWith(&faultyArchive{Archive: w.store}, false) }
+func (w *testEnv) start() *process { return w.startWith(&faultyArchive{Archive: w.store}, false) }
 
-func (w *world) startWithoutArchive() *process { return w.startWith(nil, true) }
+func (w *testEnv) startWithoutArchive() *process { return w.startWith(nil, true) }
 
-func (w *world) startWith(a *faultyArchive, readOnly bool) *process {
+func (w *testEnv) startWith(a *faultyArchive, readOnly bool) *process {
 	cfg := runtime.StreamConfig{Name: name, ReadOnly: readOnly}
 	if a != nil {
 		cfg.Archive = a
@@ -112,8 +112,8 @@ func (w *world) startWith(a *faultyArchive, readOnly bool) *process {
 	return p
 }
 
-func (w *world) open(cfg runtime.StreamConfig) *process {
-	p := &process{world: w}
+func (w *testEnv) open(cfg runtime.StreamConfig) *process {
+	p := &process{testEnv: w}
 	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
 		Redis: runtime.Redis{URL: w.url, Dialer: w.dial}, Streams: []runtime.StreamConfig{cfg}, Observer: p.observe, Logger: slog.New(slog.DiscardHandler),
 	})
@@ -129,7 +129,7 @@ func (p *process) observe(e notice.Notice) {
 	p.events = append(p.events, e)
 }
 
-func eventsOf[E notice.Notice](p *process) (found []E) {
+func noticesOf[E notice.Notice](p *process) (found []E) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {
@@ -145,7 +145,7 @@ func (p *process) stop() { must(p.t, p.rt.Stop(p.ctx)) }
 // crash stops the process without letting it write to the archive. The stop still reaches Redis, so
 // the caller must then wipe or revert Redis.
 func (p *process) crash() {
-	p.archive.away.Store(true)
+	p.archive.isUnavailable.Store(true)
 	_ = p.rt.Stop(p.ctx) // it fails if records are not archived
 }
 
@@ -164,7 +164,7 @@ func (p *process) add(n int) (ids []evtid.ID) {
 }
 
 // archiveAndTrim archives the records and stores the positions of the groups.
-func (p *process) sweep() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
+func (p *process) archiveAndTrim() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
 
 func (p *process) group() *runtime.Group { return p.stream.Group("g") }
 
@@ -190,7 +190,7 @@ func withTimers(cfg runtime.ConsumerConfig) runtime.ConsumerConfig {
 // catchUp appends a marker record, waits until the group has handled it and all earlier records,
 // and returns the marker's ID.
 func (p *process) catchUp(h *handler) (last evtid.ID) {
-	p.sweep()
+	p.archiveAndTrim()
 	last = p.add(1)[0]
 	wait.For(p.t, "the group to get the newest record", func() bool { return slices.Contains(h.got(), last) })
 	must(p.t, p.rt.Drain(p.ctx))
@@ -253,14 +253,14 @@ func (h *handler) expect(t *testing.T, want []evtid.ID) {
 }
 
 var (
-	errFails = errors.New("the handler fails")
-	errAway  = errors.New("the archive is away")
+	errFails              = errors.New("the handler fails")
+	errArchiveUnavailable = errors.New("the archive is unavailable")
 )
 
 // faultyArchive wraps the shared archive, so that a test can make it fail for a single process.
 type faultyArchive struct {
 	archive.Archive
-	away atomic.Bool
+	isUnavailable atomic.Bool
 	// rejects is a stream whose appends fail.
 	rejects evtlog.StreamName
 	// writes counts appends and drops.
@@ -273,15 +273,15 @@ func (a *faultyArchive) check() error {
 	if f := a.beforeCall.Swap(nil); f != nil {
 		(*f)()
 	}
-	if a.away.Load() {
-		return errAway
+	if a.isUnavailable.Load() {
+		return errArchiveUnavailable
 	}
 	return nil
 }
 
 func (a *faultyArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	if a.check() != nil || stream == a.rejects {
-		return evtid.ID{}, errAway
+		return evtid.ID{}, errArchiveUnavailable
 	}
 	a.writes.Add(1)
 	return a.Archive.Append(ctx, stream, prev, records)

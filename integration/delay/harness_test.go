@@ -35,7 +35,7 @@ const (
 
 // testEnv contains the Redis server, the archive and the bucket that the runtimes of one test
 // share.
-type world struct {
+type testEnv struct {
 	t     *testing.T
 	ctx   context.Context
 	redis *redistest.Server
@@ -44,14 +44,14 @@ type world struct {
 	dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Parallel()
 	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	store, err := history.New(file, history.Config{Bucket: t.TempDir()})
 	must(t, err)
-	return &world{t: t, ctx: wait.Context(t), redis: redistest.Start(t), store: store}
+	return &testEnv{t: t, ctx: wait.Context(t), redis: redistest.Start(t), store: store}
 }
 
 func must(t *testing.T, err error) {
@@ -66,7 +66,7 @@ const addScript = `for i = 1, #ARGV, 3 do redis.call('XADD', KEYS[1], ARGV[i], '
 
 // add appends n records of the given age, with the keys "0" to "9" in rotation. IDs must increase,
 // so a test must add its oldest records first.
-func (w *world) add(age time.Duration, n int) (ids []evtid.ID) {
+func (w *testEnv) add(age time.Duration, n int) (ids []evtid.ID) {
 	id, err := evtid.Before(time.Now().Add(-age))
 	must(w.t, err)
 	words := []string{"EVAL", addScript, "1", name.Key()}
@@ -81,7 +81,7 @@ func (w *world) add(age time.Duration, n int) (ids []evtid.ID) {
 
 // process is a runtime that has opened the stream. It represents one process of an application.
 type process struct {
-	*world
+	*testEnv
 	rt     *runtime.Runtime
 	stream *runtime.Stream
 	group  *runtime.Group
@@ -91,13 +91,13 @@ type process struct {
 }
 
 // start starts a process that archives the stream and trims it to keep.
-func (w *world) start(keep evtlog.Keep) *process {
+func (w *testEnv) start(keep evtlog.Keep) *process {
 	return w.open(runtime.StreamConfig{Archive: w.store, Retention: keep})
 }
 
-func (w *world) open(cfg runtime.StreamConfig) *process {
+func (w *testEnv) open(cfg runtime.StreamConfig) *process {
 	cfg.Name = name
-	p := &process{world: w}
+	p := &process{testEnv: w}
 	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
 		Redis: runtime.Redis{URL: w.redis.URL(), Dialer: w.dial}, Streams: []runtime.StreamConfig{cfg},
 		Observer: p.observe, Logger: slog.New(slog.DiscardHandler),
@@ -111,13 +111,13 @@ func (w *world) open(cfg runtime.StreamConfig) *process {
 
 // retentionByTier contains one retention under which records wait in Redis, and one under which
 // they are trimmed and wait in the archive.
-var places = map[string]evtlog.Keep{"live": {}, "late": evtlog.KeepLast(1)}
+var retentionByTier = map[string]evtlog.Keep{"in Redis": {}, "archived": evtlog.KeepLast(1)}
 
 // inEachTier runs test once for each entry of retentionByTier.
-func inEachPlace(t *testing.T, test func(t *testing.T, w *world, keep evtlog.Keep)) {
+func inEachTier(t *testing.T, test func(t *testing.T, w *testEnv, keep evtlog.Keep)) {
 	t.Parallel()
-	for place, keep := range places {
-		t.Run(place, func(t *testing.T) { test(t, newWorld(t), keep) })
+	for place, keep := range retentionByTier {
+		t.Run(place, func(t *testing.T) { test(t, newTestEnv(t), keep) })
 	}
 }
 
@@ -136,9 +136,9 @@ func (p *process) lostByGroup(id evtid.ID) bool {
 	return slices.ContainsFunc(p.lost, func(l notice.Lost) bool { return l.Group == "g" && l.After.Less(id) && !l.To.Less(id) })
 }
 
-func (p *process) stop()  { must(p.t, p.rt.Stop(p.ctx)) }
-func (p *process) sweep() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
-func (p *process) drain() { must(p.t, p.rt.Drain(p.ctx)) }
+func (p *process) stop()           { must(p.t, p.rt.Stop(p.ctx)) }
+func (p *process) archiveAndTrim() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
+func (p *process) drain()          { must(p.t, p.rt.Drain(p.ctx)) }
 
 // consume starts a consumer with a retry backoff of an hour. Its short Block lets Pause return
 // quickly.
@@ -166,7 +166,7 @@ func (p *process) expectWaiting(n int, delay time.Duration) {
 }
 
 // inCatchUpStream reports whether the group's catch-up stream contains a copy of the record.
-func (w *world) inLateStream(id evtid.ID) bool {
+func (w *testEnv) inCatchUpStream(id evtid.ID) bool {
 	const count = `return tostring(#redis.call('XRANGE', KEYS[1], ARGV[1], ARGV[1]))`
 	return w.redis.Do("EVAL", count, "1", name.CatchUpStream("g"), id.Entry()) == "1"
 }
@@ -182,7 +182,7 @@ type handler struct {
 	deliveries []evtlog.Delivery
 }
 
-func (w *world) handler(delay time.Duration) *handler { return &handler{t: w.t, delay: delay} }
+func (w *testEnv) handler(delay time.Duration) *handler { return &handler{t: w.t, delay: delay} }
 
 func (h *handler) handle(_ context.Context, d evtlog.Delivery) error {
 	if age := time.Since(d.ID.Time()); age < h.delay { // the server has the same clock

@@ -26,7 +26,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	const windows, readers = 10_000, 4
 	srv := redistest.Start(t)
 	store := openArchiveFile(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{
+	_, log := startWithStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(200), Durability: runtime.Batch(50), Archive: store,
 	})
 	ctx, done := context.WithCancel(t.Context()) // the reads take minutes on a slow machine
@@ -46,8 +46,8 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	})
 	// The archiver normally runs once a second. Extra cycles move the boundary between the archive
 	// and Redis more often.
-	defer sweeping(t, log, 10*time.Millisecond)()
-	wait.For(t, "records above and below the seam", func() bool {
+	defer archiveRepeatedly(t, log, 10*time.Millisecond)()
+	wait.For(t, "records above and below the tier boundary", func() bool {
 		w, err := log.Admin().Watermark(ctx)
 		return err == nil && !w.IsZero() && oracle.len() > 1000
 	})
@@ -75,9 +75,9 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	wg.Wait()
 	done()
 	writer.Wait()
-	t.Logf("%d records from the archive, %d live, %d windows across the seam", fromArchive.Load(), fromLive.Load(), straddling.Load())
+	t.Logf("%d records from the archive, %d live, %d windows across the tier boundary", fromArchive.Load(), fromLive.Load(), straddling.Load())
 	if fromArchive.Load() == 0 || fromLive.Load() == 0 || straddling.Load() == 0 {
-		t.Error("the windows did not exercise both sides of the seam")
+		t.Error("the windows did not exercise both sides of the tier boundary")
 	}
 }
 

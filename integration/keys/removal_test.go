@@ -227,7 +227,7 @@ func TestErasureReachesTheRecordsThatAConsumerHasFetched(t *testing.T) {
 	}
 }
 
-func TestAnErasedRecordDoesNotBecomeADeadLetter(t *testing.T) {
+func TestErasedRecordDoesNotBecomeADeadLetter(t *testing.T) {
 	s := newShop(t, name)
 	put(t, s.Stream, ada)
 	blocked, unblock := context.WithCancel(s.ctx)
@@ -246,7 +246,7 @@ func TestAnErasedRecordDoesNotBecomeADeadLetter(t *testing.T) {
 	}
 }
 
-func TestARetriedDeadLetterExpiresWithTheDeadLetter(t *testing.T) {
+func TestRetriedDeadLetterExpiresWithTheDeadLetter(t *testing.T) {
 	s := newShop(t, name)
 	id := s.putOld(name)
 	s.wantHandled(s.consume(s.Stream, false, succeed), ada)

@@ -17,10 +17,10 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
+func TestLaggingGroupWithoutArchiveOrWriterContinues(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	writer, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: 2, Exact: true}})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: 2, Exact: true}})
 	ids := appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
 	var lost reports[notice.Lost]
@@ -31,16 +31,16 @@ func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
 	}
 }
 
-func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
+func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(2)})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(2)})
 	appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
 	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
 	awaitDegraded(t, consumer, "waits for the archived records")
-	oneStream(t, srv, runtime.StreamConfig{Archive: store})
-	wait.For(t, "all are handled, and the member is ready", func() bool {
+	startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	wait.For(t, "all are handled, and the consumer is ready", func() bool {
 		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5
 	})
 }
@@ -51,7 +51,7 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 	t.Parallel()
 	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
 		srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
-		writer, log := oneStream(t, srv, stream)
+		writer, log := startWithStream(t, srv, stream)
 		stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
 		ids := appendAndArchive(t, log, 6, "x")
 		srv.Do("XREADGROUP", "GROUP", "g", owner, "STREAMS", key, ">")
@@ -68,9 +68,9 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 		}}, lost.observe)
 		for range 10 {
 			last := consumer.Consumers()[0].Stats().LastReply
-			wait.For(t, "the member reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
+			wait.For(t, "the consumer reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
 		}
-		oneStream(t, srv, stream)
+		startWithStream(t, srv, stream)
 		drainAll(t, consumer)
 		for i, id := range ids {
 			if _, ok := handled.Load(id); ok != (i > 0) || len(lost.all()) > 0 {
@@ -80,10 +80,10 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 	}
 }
 
-func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
+func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 	t.Parallel()
 	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
-	writer, log := oneStream(t, srv, stream)
+	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 1, "good")
 	stop(t, writer)
 	var lost reports[notice.Lost]
@@ -94,14 +94,14 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 		return errors.New("not now")
 	}}, lost.observe)
 	drainAll(t, consumer)
-	writer, log = oneStream(t, srv, stream) // the archiver's checkpoint stores the group's position
+	writer, log = startWithStream(t, srv, stream) // the archiver's checkpoint stores the group's position
 	appendAndArchive(t, log, 0, "")
 	stop(t, writer)
 	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
 	id := appendAndArchive(t, plain.Stream(streamName), 1, "bad")[0]
 	wait.For(t, "the record fails", func() bool { return consumer.Consumers()[0].Stats().Failed > 0 })
 	srv.Do("XTRIM", key, "MAXLEN", "0")
-	oneStream(t, srv, stream)
+	startWithStream(t, srv, stream)
 	drainAll(t, consumer)
 	// The loss detector may have reported it too, for the whole stream.
 	got := slices.DeleteFunc(lost.all(), func(l notice.Lost) bool { return l.Group == "" })
@@ -113,10 +113,10 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	rt, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
+	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
-	if _, err := client(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a member does
+	if _, err := openRedisLog(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a consumer does
 		t.Fatal(err)
 	}
 	for _, appended := range []int{0, 3} {

@@ -13,13 +13,13 @@ import (
 // A Redis client that follows docs/formats/wire.md needs neither the evtlog library nor access to
 // the archive. Here most records are trimmed before the client reads, and it still receives all of
 // them in order.
-func TestAPlainClientGetsTrimmedRecordsFromItsLateStream(t *testing.T) {
+func TestPlainClientGetsTrimmedRecordsFromItsCatchUpStream(t *testing.T) {
 	t.Parallel()
 	const records, kept, late = 5000, 100, key + ":late:g"
 	srv, ctx := redistest.Start(t), testContext(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.Keep{Last: kept, Exact: true}})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.Keep{Last: kept, Exact: true}})
 
-	member := dialPlain(t, srv.Addr)
+	member := dialRawClient(t, srv.Addr)
 	member.must(t, "XGROUP", "CREATE", key, "g", "0", "MKSTREAM")
 	member.must(t, "XGROUP", "CREATE", late, "g", "0", "MKSTREAM")
 

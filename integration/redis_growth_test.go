@@ -77,26 +77,26 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	}
 	drainAll(t, rt)
 	if all, live := len(deadOrigins(t, rt)), lengthOf(srv, key+".dead"); all != 1000 || live > 55 {
-		t.Errorf("%d letters, %d of them in Redis; want 1000, and about 512 KiB", all, live)
+		t.Errorf("%d dead letters, %d of them in Redis; want 1000, and about 512 KiB", all, live)
 	}
 }
 
 func TestDeadLettersOutliveRedis(t *testing.T) {
 	t.Parallel()
 	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
-	writer, log := oneStream(t, srv, stream)
+	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 20, "x")
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil)
 	drainAll(t, consumer)
 	stop(t, writer)
 	if n := len(deadOrigins(t, consumer)); n != 20 {
-		t.Errorf("the process without the archive lists %d letters, want 20", n)
+		t.Errorf("the process without the archive lists %d dead letters, want 20", n)
 	}
 	stop(t, consumer)
 	srv.Do("FLUSHALL")
-	writer, _ = oneStream(t, srv, stream)
+	writer, _ = startWithStream(t, srv, stream)
 	if len(deadOrigins(t, writer)) != 20 {
-		t.Error("letters are missing after Redis came back empty")
+		t.Error("dead letters are missing after Redis came back empty")
 	}
 }
 
@@ -105,27 +105,27 @@ func TestDeadLettersOutliveRedis(t *testing.T) {
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()
 	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
-	writer, log := oneStream(t, srv, stream)
+	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 120, tenKB)
 	stop(t, writer)
 	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{RetryMax: time.Second}, Handler: alwaysDead}, lost.observe)
 	awaitDegraded(t, consumer, "not archived yet")
 	if live := lengthOf(srv, key+".dead"); live > 55 {
-		t.Errorf("%d letters are in Redis, want about 512 KiB", live)
+		t.Errorf("%d dead letters are in Redis, want about 512 KiB", live)
 	}
 	stream.Name = streamName
 	writer = start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{stream}})
 	drainAll(t, consumer)
 	if all := len(deadOrigins(t, writer)); all != 120 || len(lost.all()) > 0 {
-		t.Errorf("%d letters, want 120; lost: %v", all, lost.all())
+		t.Errorf("%d dead letters, want 120; lost: %v", all, lost.all())
 	}
 }
 
 func TestLostDeadLettersAreReported(t *testing.T) {
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, lost.observe)
 	dead := consumer.Stream(streamName).Dead()
@@ -147,7 +147,7 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 	awaitReport("the trim at the limit", first.ID)
 	kept := collect(t, dead, evtlog.Window{})
 	if len(kept) < 35 || len(kept) > 55 {
-		t.Fatalf("%d letters are kept, want 384 to 512 KiB", len(kept))
+		t.Fatalf("%d dead letters are kept, want 384 to 512 KiB", len(kept))
 	}
 	srv.Do("DEL", key+".dead")
 	awaitReport("the deletion", kept[len(kept)-1].ID)
@@ -163,7 +163,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := smallServer(t)
-			_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
+			_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
 			var corrected atomic.Bool
 			consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MaxWaiting: c.maxWaiting, MaxDeliveries: -1}, Handler: func(context.Context, evtlog.Delivery) error {
 				if corrected.Load() {
@@ -177,7 +177,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 			awaitDegraded(t, consumer, "reads no new records")
 			corrected.Store(true)
 			drainAll(t, consumer)
-			wait.For(t, "all are handled, and the member is ready", func() bool {
+			wait.For(t, "all are handled, and the consumer is ready", func() bool {
 				return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 1000
 			})
 		})
@@ -189,7 +189,7 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
 	first := appendAndArchive(t, log, 1, tenKB)[0]
 	for range 20 {
 		appendAndArchive(t, log, 50, tenKB)
@@ -205,11 +205,11 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 
 // Each trim moves a group's pending entries to its catch-up stream, even if the group never lags.
 // The acknowledged entries must not accumulate there.
-func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
+func TestFinishedEntriesLeaveTheCatchUpStream(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
-	live := client(t, srv)
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
+	live := openRedisLog(t, srv)
 	stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
 	for range 5 {
 		id := appendAndArchive(t, log, 1, "x")[0]
@@ -220,11 +220,11 @@ func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 		srv.Do("XACK", streamName.CatchUpStream("g"), "g", id.Entry())
 	}
 	if n := lengthOf(srv, streamName.CatchUpStream("g")); n != 1 {
-		t.Errorf("the late stream has %d entries, want that of the last trim", n)
+		t.Errorf("the catch-up stream has %d entries, want that of the last trim", n)
 	}
 }
 
-func TestDeadStreamIsArchivedWithItsSource(t *testing.T) {
+func TestDeadLetterStreamIsArchivedWithItsSource(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
 	writer := start(t, fixture.Process{
@@ -235,14 +235,14 @@ func TestDeadStreamIsArchivedWithItsSource(t *testing.T) {
 	drainAll(t, startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil))
 	stop(t, writer)
 	if w, err := store.Watermark(t.Context(), streamName.Dead()); err != nil || w.IsZero() {
-		t.Errorf("the letter is not archived: %v", err)
+		t.Errorf("the dead letter is not archived: %v", err)
 	}
 }
 
-func TestRetryFailsIfItCannotMarkTheLetter(t *testing.T) {
+func TestRetryFailsIfItCannotMarkTheDeadLetter(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{})
 	id := appendAndArchive(t, log, 1, "x")[0]
 	srv.Do("SET", key+".dead", "x")
 	err := log.Group("g").Retry(t.Context(), runtime.DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})

@@ -29,7 +29,7 @@ const name evtlog.StreamName = "shop/orders"
 
 // testEnv contains two runtimes that share Redis, an archive and a bucket. The worker's runtime
 // runs the consumers, and the operator's runtime inspects and changes the group.
-type world struct {
+type testEnv struct {
 	t     *testing.T
 	ctx   context.Context
 	redis *redistest.Server
@@ -46,14 +46,14 @@ type world struct {
 	causes []error // why each hanging handler was cancelled
 }
 
-func newWorld(t *testing.T, keep evtlog.Keep) *world {
+func newTestEnv(t *testing.T, keep evtlog.Keep) *testEnv {
 	t.Parallel()
 	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	store, err := history.New(file, history.Config{Bucket: t.TempDir()})
 	must(t, err)
-	w := &world{t: t, ctx: wait.Context(t), redis: redistest.Start(t), store: store, frozen: map[evtid.ID]bool{}, hangs: map[evtid.ID]bool{}}
+	w := &testEnv{t: t, ctx: wait.Context(t), redis: redistest.Start(t), store: store, frozen: map[evtid.ID]bool{}, hangs: map[evtid.ID]bool{}}
 	w.last, err = evtid.Before(time.Now().Add(-48 * time.Hour))
 	must(t, err)
 	w.stream = w.open(runtime.StreamConfig{Retention: keep})
@@ -68,7 +68,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func (w *world) open(cfg runtime.StreamConfig) *runtime.Stream {
+func (w *testEnv) open(cfg runtime.StreamConfig) *runtime.Stream {
 	cfg.Name, cfg.Archive = name, w.store
 	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
 		Redis: runtime.Redis{URL: w.redis.URL()}, Streams: []runtime.StreamConfig{cfg}, Logger: slog.New(slog.DiscardHandler),
@@ -79,26 +79,26 @@ func (w *world) open(cfg runtime.StreamConfig) *runtime.Stream {
 }
 
 // add appends a record that is two days old.
-func (w *world) add(key string) evtid.ID {
+func (w *testEnv) add(key string) evtid.ID {
 	w.last = w.last.Next()
 	w.redis.Do("XADD", name.Key(), w.last.Entry(), "id", w.last.String(), "key", key)
 	return w.last
 }
 
 // addFrozen appends a record for which the handler fails with "the account is frozen".
-func (w *world) addFrozen(key string) evtid.ID {
+func (w *testEnv) addFrozen(key string) evtid.ID {
 	w.set(w.frozen, w.last.Next(), true)
 	return w.add(key)
 }
 
-func (w *world) set(records map[evtid.ID]bool, id evtid.ID, on bool) {
+func (w *testEnv) set(records map[evtid.ID]bool, id evtid.ID, on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	records[id] = on
 }
 
-// consume starts a member in the worker's runtime.
-func (w *world) consume(cfg runtime.ConsumerConfig) *runtime.Consumer {
+// consume starts a consumer in the worker's runtime.
+func (w *testEnv) consume(cfg runtime.ConsumerConfig) *runtime.Consumer {
 	w.t.Helper()
 	if cfg.MinIdle == 0 {
 		cfg.MinIdle = time.Hour
@@ -109,7 +109,7 @@ func (w *world) consume(cfg runtime.ConsumerConfig) *runtime.Consumer {
 	return c
 }
 
-func (w *world) handle(ctx context.Context, d evtlog.Delivery) error {
+func (w *testEnv) handle(ctx context.Context, d evtlog.Delivery) error {
 	w.mu.Lock()
 	w.calls = append(w.calls, d.ID)
 	frozen, hangs := w.frozen[d.ID], w.hangs[d.ID]
@@ -128,20 +128,20 @@ func (w *world) handle(ctx context.Context, d evtlog.Delivery) error {
 }
 
 // callsOf counts the calls of the handler for a record.
-func (w *world) callsOf(id evtid.ID) int {
+func (w *testEnv) callsOf(id evtid.ID) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(slices.DeleteFunc(slices.Clone(w.calls), func(other evtid.ID) bool { return other != id }))
 }
 
-func (w *world) expectCalls(id evtid.ID, want int) {
+func (w *testEnv) expectCalls(id evtid.ID, want int) {
 	w.t.Helper()
 	if got := w.callsOf(id); got != want {
 		w.t.Errorf("the handler had %d calls for record %s, want %d", got, id, want)
 	}
 }
 
-func (w *world) pending() (list []runtime.PendingRecord) {
+func (w *testEnv) pending() (list []runtime.PendingRecord) {
 	w.t.Helper()
 	for p, err := range w.group.Pending(w.ctx) {
 		must(w.t, err)
@@ -152,7 +152,7 @@ func (w *world) pending() (list []runtime.PendingRecord) {
 
 // awaitFailure waits until Pending shows that the given attempt has failed and the record is in
 // backoff.
-func (w *world) awaitFailure(id evtid.ID, attempts int) (found runtime.PendingRecord) {
+func (w *testEnv) awaitFailure(id evtid.ID, attempts int) (found runtime.PendingRecord) {
 	w.t.Helper()
 	wait.For(w.t, "the failure in the list", func() bool {
 		for _, p := range w.pending() {
@@ -166,7 +166,7 @@ func (w *world) awaitFailure(id evtid.ID, attempts int) (found runtime.PendingRe
 }
 
 // awaitPending waits until exactly the records in want are pending.
-func (w *world) awaitPending(want ...evtid.ID) {
+func (w *testEnv) awaitPending(want ...evtid.ID) {
 	w.t.Helper()
 	wait.For(w.t, "the pending records", func() bool {
 		return slices.EqualFunc(w.pending(), want, func(p runtime.PendingRecord, id evtid.ID) bool { return p.ID == id })
@@ -174,18 +174,18 @@ func (w *world) awaitPending(want ...evtid.ID) {
 }
 
 // failureState returns the failure details and retry requests that Redis stores for the group.
-func (w *world) notes() []string {
+func (w *testEnv) failureState() []string {
 	notes := w.redis.List("HKEYS", name.Prefix()+"failures:g")
 	signals := w.redis.List("SMEMBERS", name.Prefix()+"failing")
 	return append(notes, slices.DeleteFunc(signals, func(s string) bool { return strings.Contains(s, ":released:") })...)
 }
 
-func (w *world) awaitNoNotes() {
+func (w *testEnv) awaitNoFailureState() {
 	w.t.Helper()
-	wait.For(w.t, "the removal of the notes", func() bool { return len(w.notes()) == 0 })
+	wait.For(w.t, "the removal of the notes", func() bool { return len(w.failureState()) == 0 })
 }
 
-func (w *world) openLetters() (open []runtime.DeadLetter) {
+func (w *testEnv) openDeadLetters() (open []runtime.DeadLetter) {
 	w.t.Helper()
 	for l, err := range w.group.DeadLetters(w.ctx) {
 		must(w.t, err)

@@ -20,15 +20,15 @@ import (
 type history struct {
 	minIdle time.Duration
 
-	mu     sync.Mutex
-	groups map[string]*groupHistory
-	pulse  map[*memberProcess]int64
-	frozen map[*memberProcess][]pause
-	odd    []string
+	mu            sync.Mutex
+	groups        map[string]*groupHistory
+	lastHeartbeat map[*consumerProcess]int64
+	stalls        map[*consumerProcess][]stall
+	unexpected    []string
 }
 
 type groupHistory struct {
-	runs    map[evtid.ID][]*run
+	runs    map[evtid.ID][]*handlerCall
 	handled map[evtid.ID]bool
 	// lost contains the ranges that the consumers or the trimming process reported as lost.
 	lost []span
@@ -36,8 +36,8 @@ type groupHistory struct {
 
 // handlerCall is one call of a handler. Its times are Unix nanoseconds, which are comparable
 // because all processes run on one machine.
-type run struct {
-	by         *memberProcess
+type handlerCall struct {
+	by         *consumerProcess
 	begin, end int64 // end is 0 if the process never reported the end
 	archived   bool
 }
@@ -46,37 +46,37 @@ type run struct {
 type span struct{ after, to evtid.ID }
 
 // stall is a period during which a process or Redis did not run, in Unix nanoseconds.
-type pause struct{ from, to int64 }
+type stall struct{ from, to int64 }
 
 func newHistory(minIdle time.Duration, groups ...string) *history {
 	h := &history{
 		minIdle: minIdle, groups: map[string]*groupHistory{},
-		pulse: map[*memberProcess]int64{}, frozen: map[*memberProcess][]pause{},
+		lastHeartbeat: map[*consumerProcess]int64{}, stalls: map[*consumerProcess][]stall{},
 	}
 	for _, g := range groups {
-		h.groups[g] = &groupHistory{runs: map[evtid.ID][]*run{}, handled: map[evtid.ID]bool{}}
+		h.groups[g] = &groupHistory{runs: map[evtid.ID][]*handlerCall{}, handled: map[evtid.ID]bool{}}
 	}
 	return h
 }
 
 // recordLine adds one output line of a consumer process to the history.
-func (h *history) hear(p *memberProcess, words []string) {
+func (h *history) recordLine(p *consumerProcess, words []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err := h.note(p, words); err != nil {
-		h.odd = append(h.odd, fmt.Sprintf("%q: %v", words, err))
+	if err := h.parseLine(p, words); err != nil {
+		h.unexpected = append(h.unexpected, fmt.Sprintf("%q: %v", words, err))
 	}
 }
 
-func (h *history) note(p *memberProcess, words []string) error {
+func (h *history) parseLine(p *consumerProcess, words []string) error {
 	switch words[0] {
-	case sayReady:
+	case lineReady:
 		return nil
-	case sayAlive:
-		return h.noteAlive(p, words[1])
+	case lineAlive:
+		return h.recordHeartbeat(p, words[1])
 	}
 	g := h.groups[words[1]]
-	if words[0] == sayLost {
+	if words[0] == lineLost {
 		after, err := evtid.ParseEntry(words[2])
 		if err != nil {
 			return err
@@ -95,39 +95,39 @@ func (h *history) note(p *memberProcess, words []string) error {
 	}
 	r := g.find(id, p, begin)
 	r.archived = words[len(words)-1] == evtlog.Archived.String()
-	if words[0] == sayBegin {
+	if words[0] == lineBegin {
 		return nil
 	}
 	r.end, err = strconv.ParseInt(words[4], 10, 64)
-	g.handled[id] = g.handled[id] || words[0] == sayEnd
+	g.handled[id] = g.handled[id] || words[0] == lineEnd
 	return err
 }
 
 // find returns the call that p started at begin, and adds the call if it is new.
-func (g *groupHistory) find(id evtid.ID, p *memberProcess, begin int64) *run {
+func (g *groupHistory) find(id evtid.ID, p *consumerProcess, begin int64) *handlerCall {
 	for _, r := range g.runs[id] {
 		if r.by == p && r.begin == begin {
 			return r
 		}
 	}
-	r := &run{by: p, begin: begin}
+	r := &handlerCall{by: p, begin: begin}
 	g.runs[id] = append(g.runs[id], r)
 	return r
 }
 
 // recordHeartbeat records a stall if the previous heartbeat is more than a third of MinIdle old.
 // During a stall, the process may have failed to renew its pending entries.
-func (h *history) noteAlive(p *memberProcess, text string) error {
+func (h *history) recordHeartbeat(p *consumerProcess, text string) error {
 	at, err := strconv.ParseInt(text, 10, 64)
-	if last, ok := h.pulse[p]; ok && time.Duration(at-last) > h.minIdle/3 {
-		h.frozen[p] = append(h.frozen[p], pause{last, at})
+	if last, ok := h.lastHeartbeat[p]; ok && time.Duration(at-last) > h.minIdle/3 {
+		h.stalls[p] = append(h.stalls[p], stall{last, at})
 	}
-	h.pulse[p] = at
+	h.lastHeartbeat[p] = at
 	return err
 }
 
 // observeLoss records the Lost notices of the process that trims the stream.
-func (h *history) trimmed(e notice.Notice) {
+func (h *history) observeLoss(e notice.Notice) {
 	l, ok := e.(notice.Lost)
 	if !ok {
 		return
@@ -137,7 +137,7 @@ func (h *history) trimmed(e notice.Notice) {
 	if g := h.groups[l.Group]; g != nil {
 		g.lost = append(g.lost, span{l.After, l.To})
 	} else {
-		h.odd = append(h.odd, fmt.Sprintf("%+v", l))
+		h.unexpected = append(h.unexpected, fmt.Sprintf("%+v", l))
 	}
 }
 
@@ -148,25 +148,25 @@ func (h *history) handledBy(group string) int {
 }
 
 // groupSummary contains the totals of one group's history.
-type figures struct {
-	runs, again, recovered int
-	lost, lostAndHandled   int
-	overlaps, froze        int
+type groupSummary struct {
+	runs, redeliveries, fromArchive int
+	lost, lostAndHandled            int
+	overlaps, overlapsDuringStall   int
 }
 
 // check verifies that the group handled every appended record, and that no two running consumers
 // handled a record concurrently. If lossy is true, a record may be reported as lost instead of
 // being handled.
-func (h *history) check(t *testing.T, group string, appended []evtid.ID, lossy bool) figures {
+func (h *history) check(t *testing.T, group string, appended []evtid.ID, lossy bool) groupSummary {
 	t.Helper()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, odd := range h.odd {
+	for _, odd := range h.unexpected {
 		t.Errorf("unexpected: %s", odd)
 	}
 	g := h.groups[group]
-	var f figures
-	lost := merged(g.lost)
+	var f groupSummary
+	lost := mergeSpans(g.lost)
 	known := make(map[evtid.ID]bool, len(appended))
 	missing := 0
 	for _, id := range appended {
@@ -201,22 +201,22 @@ func (h *history) check(t *testing.T, group string, appended []evtid.ID, lossy b
 	return f
 }
 
-func (h *history) checkRuns(t *testing.T, group string, id evtid.ID, runs []*run, f *figures) {
+func (h *history) checkRuns(t *testing.T, group string, id evtid.ID, runs []*handlerCall, f *groupSummary) {
 	f.runs += len(runs)
-	f.again += len(runs) - 1
-	slices.SortFunc(runs, func(a, b *run) int { return cmp.Compare(a.begin, b.begin) })
+	f.redeliveries += len(runs) - 1
+	slices.SortFunc(runs, func(a, b *handlerCall) int { return cmp.Compare(a.begin, b.begin) })
 	for i, b := range runs {
 		if b.archived {
-			f.recovered++
+			f.fromArchive++
 		}
 		for _, a := range runs[:i] {
 			switch {
 			case a.until() <= b.begin:
-			case h.wasFrozen(a.by, b.begin):
-				f.froze++
+			case h.wasStalled(a.by, b.begin):
+				f.overlapsDuringStall++
 			default:
 				f.overlaps++
-				t.Errorf("group %s: %s runs at %s (since %s, archived %v) and at %s (archived %v) at once, for %s", group, id,
+				t.Errorf("group %s: %s runs at %s (since %s, archived %v) and at %s (archived %v) concurrently, for %s", group, id,
 					a.by.cfg.Name, time.Duration(b.begin-a.begin), a.archived, b.by.cfg.Name, b.archived, time.Duration(a.until()-b.begin))
 			}
 		}
@@ -224,30 +224,30 @@ func (h *history) checkRuns(t *testing.T, group string, id evtid.ID, runs []*run
 }
 
 // until returns the time at which the call returned or its process was killed.
-func (r *run) until() int64 {
+func (r *handlerCall) until() int64 {
 	switch {
 	case r.end != 0:
 		return r.end
-	case r.by.killed != 0:
-		return r.by.killed
+	case r.by.killedAt != 0:
+		return r.by.killedAt
 	}
 	return math.MaxInt64
 }
 
 // wasStalled reports whether p stalled during the MinIdle before at. If so, another consumer was
 // entitled to claim its entries.
-func (h *history) wasFrozen(p *memberProcess, at int64) bool {
-	pauses := h.frozen[p]
-	if last := h.pulse[p]; time.Duration(p.killed-last) > h.minIdle/3 { // the process was killed during a stall
-		pauses = append(slices.Clip(pauses), pause{last, p.killed})
+func (h *history) wasStalled(p *consumerProcess, at int64) bool {
+	pauses := h.stalls[p]
+	if last := h.lastHeartbeat[p]; time.Duration(p.killedAt-last) > h.minIdle/3 { // the process was killed during a stall
+		pauses = append(slices.Clip(pauses), stall{last, p.killedAt})
 	}
-	return slices.ContainsFunc(pauses, func(x pause) bool {
+	return slices.ContainsFunc(pauses, func(x stall) bool {
 		return x.from < at && x.to > at-int64(h.minIdle)
 	})
 }
 
-// merged sorts spans and joins those that touch.
-func merged(spans []span) []span {
+// mergeSpans sorts spans and joins those that touch.
+func mergeSpans(spans []span) []span {
 	spans = slices.Clone(spans)
 	slices.SortFunc(spans, func(a, b span) int { return a.after.Compare(b.after) })
 	var out []span
@@ -263,7 +263,7 @@ func merged(spans []span) []span {
 	return out
 }
 
-// covered reports whether one of the merged spans holds id.
+// covered reports whether one of the merged spans holds ID.
 func covered(spans []span, id evtid.ID) bool {
 	i, _ := slices.BinarySearchFunc(spans, id, func(s span, id evtid.ID) int {
 		if s.to.Less(id) {
