@@ -246,16 +246,16 @@ func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var back atomic.Bool
-			away := hookedArchive{openArchiveFile(t), func() error {
+			unavailable := hookedArchive{openArchiveFile(t), func() error {
 				if back.Load() {
 					return nil
 				}
-				return errors.New("away")
+				return errors.New("unavailable")
 			}}
 			var trims atomic.Int64
 			stream := start(t, fixture.Process{
 				Redis:   runtime.Redis{URL: serve(t)},
-				Streams: []runtime.StreamConfig{{Name: streamName, Archive: away, Retention: evtlog.KeepLast(1)}},
+				Streams: []runtime.StreamConfig{{Name: streamName, Archive: unavailable, Retention: evtlog.KeepLast(1)}},
 				Observer: func(n notice.Notice) {
 					if _, ok := n.(notice.Trimmed); ok {
 						trims.Add(1)

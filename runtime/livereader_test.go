@@ -87,7 +87,7 @@ func TestLiveStreamNotifies(t *testing.T) {
 	for what, change := range map[string]func(){
 		"begin": func() { s.reset(nthID(1)) },
 		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Token()) },
-		"fail":  func() { s.fail(errors.New("away")) },
+		"fail":  func() { s.fail(errors.New("unavailable")) },
 	} {
 		v := s.viewAfter(nthID(1))
 		if changed(v) {

@@ -627,7 +627,7 @@ func TestHealthRecoversWhileGroupStillLags(t *testing.T) {
 	if err := member.Stop(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("away") })
+	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("unavailable") })
 	var degraded atomic.Bool
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, Archive: store}},
