@@ -8,7 +8,7 @@ import (
 )
 
 // init provides the functions of package bridge, which documents them.
-func init() {
+func init() { //nolint:gochecknoinits // the only way to share these functions without exporting them
 	bridge.StartOnHost = func(ctx context.Context, config, owner any) (any, error) {
 		return startOnHost(ctx, config.(Config), owner.(host))
 	}

@@ -49,12 +49,12 @@ var directoryEdits = []sourceEdit{
 		}
 		return server
 	}()`, inspectEnv)},
-	{"internal/admin/datadir/directory.go", "redisMemoryLimit()", fmt.Sprintf(`func() int64 {
+	{"internal/admin/datadir/directory.go", "SetMaxMemory(redisMemoryLimit())", fmt.Sprintf(`SetMaxMemory(func() int64 {
 		if os.Getenv(%q) == "true" {
 			return %d
 		}
 		return redisMemoryLimit()
-	}()`, lowMemoryEnv, lowMemoryBytes)},
+	}())`, lowMemoryEnv, lowMemoryBytes)},
 	// The worker receives the archive file, to inspect it and to attach a bucket with short upload intervals.
 	{"internal/admin/datadir/directory.go", "cfg.Archive = d.store", "cfg.Archive = d.store; ctx.Value((*archivefile.File)(nil)).(func(*archivefile.File))(d.file)"},
 	// Most accounts receive only a few dozen events, including all accounts that are erased.

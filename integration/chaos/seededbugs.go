@@ -96,7 +96,7 @@ var sourcePlants = map[string]sourcePlant{
 	}
 	TEXT`},
 	// An append with Commit does not wait for the archive.
-	"no-wait": {keptCommits, "runtime/append.go", "s.cfg.Durability != Commit || !inRedis(err)", "ON || TEXT"},
+	"no-wait": {keptCommits, "runtime/archivewait.go", "s.cfg.Durability != Commit || !acceptedByRedis(err)", "ON || TEXT"},
 	// A stop does not archive the remaining records, which the in-process Redis then loses.
 	"no-flush": {present, "actors/archiver/actor.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
 	if ON {
@@ -109,28 +109,28 @@ var sourcePlants = map[string]sourcePlant{
 	}`},
 	// A restore leaves out the group of FromNew.
 	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Next.Epoch = rand.Text()", `TEXT
-	if ON && len(now.Lost) == 0 {
+	if ON && len(current.Lost) == 0 {
 		delete(r.Groups, "n")
 	}`},
 	// A restore ends a pause.
-	"no-pause": {keptPause, "runtime/internal/positions/restore.go", "at.Unfinished = nil", `TEXT
-	at.Paused = at.Paused && !ON`},
+	"no-pause": {keptPause, "runtime/internal/positions/restore.go", "position.Unfinished = nil", `TEXT
+	position.Paused = position.Paused && !ON`},
 	// A position covers the pending records.
 	"no-pending": {truePositions, "runtime/internal/positions/keeper.go", "prev := k.newest", `TEXT
-	for group, at := range now.Groups {
+	for group, at := range current.Groups {
 		if ON {
 			at.Unfinished = nil
 		}
-		now.Groups[group] = at
+		current.Groups[group] = at
 	}`},
 	// A restore of idempotency keys adds none.
 	"no-key-restore": {oneID, "runtime/idempotency.go", "restore.After.Less(w)", "!ON && TEXT"},
 	// A repeat says that it has written the records.
-	"no-repeat": {trueRepeats, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Voided, a.First.ID)", "!ON && TEXT"},
+	"no-repeat": {trueRepeats, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)", "!ON && TEXT"},
 	// A repeat with other records is acknowledged.
 	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
 	// Handlers see the reserved field.
-	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = reserved.Hide(r.Fields)", "if !ON { TEXT }"},
+	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = wire.HideReserved(r.Fields)", "if !ON { TEXT }"},
 	// An entity refuses, and answers a read, without asking the log.
 	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
 	// An entity takes the last id of a conflict, and does not read the records before it.
