@@ -423,8 +423,11 @@ func firstPage(pages iter.Seq2[runtime.Page, error]) (records []record, err erro
 		for _, r := range page.Records {
 			records = append(records, toRecord(r))
 		}
-		if err != nil || len(records) > 0 {
+		if err != nil {
 			return records, err
+		}
+		if len(records) > 0 {
+			return records, nil
 		}
 	}
 	return nil, nil

@@ -72,8 +72,11 @@ func (s *system) mark(ctx context.Context, stream string) (entry, error) {
 func (s *system) positions(ctx context.Context, stream string) (found []entry, err error) {
 	began, name := now(), nameOf(stream).Positions()
 	newest, err := s.store.Watermark(ctx, name)
-	if err != nil || newest.IsZero() {
+	if err != nil {
 		return nil, err
+	}
+	if newest.IsZero() {
+		return nil, nil
 	}
 	var stored struct {
 		Groups map[string]struct {

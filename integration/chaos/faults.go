@@ -375,8 +375,11 @@ func (n *node) moveDamagedFiles(exitCode int) bool {
 
 // smallDisk mounts a small disk for a directory, if this user can.
 func (s *storm) smallDisk(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil || !s.mounts {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
+	}
+	if !s.mounts {
+		return nil
 	}
 	unmount, err := mount(dir)
 	if err != nil {

@@ -46,12 +46,18 @@ func liveRecords(ctx context.Context, url, from string) ([]record, error) {
 // empty.
 func ends(ctx context.Context, url string) (first, last id, err error) {
 	oldest, err := entries(ctx, url, "XRANGE", streamKey, "-", "+", "COUNT", 1)
-	if err != nil || len(oldest) == 0 {
+	if err != nil {
 		return first, last, err
 	}
+	if len(oldest) == 0 {
+		return first, last, nil
+	}
 	newest, err := entries(ctx, url, "XREVRANGE", streamKey, "+", "-", "COUNT", 1)
-	if err != nil || len(newest) == 0 {
+	if err != nil {
 		return first, last, err
+	}
+	if len(newest) == 0 {
+		return first, last, nil
 	}
 	return oldest[0].ID, newest[0].ID, nil
 }

@@ -400,7 +400,10 @@ func (w *worker) readFloor(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 500*time.Millisecond) {
 		stream := []string{"", keyedStream}[rand.IntN(2)]
 		_, dropped, err := w.sys.floor(ctx, stream)
-		if err != nil || dropped.IsZero() {
+		if err != nil {
+			continue
+		}
+		if dropped.IsZero() {
 			continue
 		}
 		at := time.UnixMilli(dropped.UnixMilli())

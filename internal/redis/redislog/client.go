@@ -60,8 +60,8 @@ func (l *Log) Clock() *testclock.Clock { return l.client.clock }
 
 // Log returns a handle for one stream, without contacting Redis. Reuse the handle, because it
 // learns the size of the stream's records and then needs fewer round trips.
-func (client *Client) Log(stream keyspace.StreamName) *Log {
-	return &Log{client: client, stream: stream}
+func (c *Client) Log(stream keyspace.StreamName) *Log {
+	return &Log{client: c, stream: stream}
 }
 
 // Restarts returns a number that changes with each start and failover of the server. As long as it

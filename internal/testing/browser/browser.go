@@ -153,8 +153,11 @@ func (p *Page) Until(expression string, within time.Duration) (time.Duration, er
 	for {
 		so, err := Eval[bool](p, "Boolean("+expression+")")
 		took := time.Since(began)
-		if err != nil || so {
+		if err != nil {
 			return took, err
+		}
+		if so {
+			return took, nil
 		}
 		if took > within {
 			return took, fmt.Errorf("not within %s: %s", within, expression)

@@ -16,7 +16,10 @@ func readReply(in *bufio.Reader, dst []byte) ([]byte, error) {
 		}
 		dst = append(dst, line...)
 		n, err := strconv.Atoi(string(line[1:max(len(line)-2, 1)]))
-		if err != nil || n < 0 {
+		if err != nil {
+			continue
+		}
+		if n < 0 {
 			continue
 		}
 		switch line[0] {

@@ -96,7 +96,10 @@ func runningDescendants(table string, root int) (running []int) {
 	for line := range strings.Lines(table) {
 		var pid, parent int
 		var state string
-		if _, err := fmt.Sscan(line, &pid, &parent, &state); err != nil || parent != root {
+		if _, err := fmt.Sscan(line, &pid, &parent, &state); err != nil {
+			continue
+		}
+		if parent != root {
 			continue
 		}
 		if !strings.HasPrefix(state, "T") {

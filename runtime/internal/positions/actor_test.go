@@ -22,7 +22,7 @@ func TestOnlyUnusedDeadLetterStreamSkipsCycle(t *testing.T) {
 		"in redis":                   {dead, stream, false, false},
 		"with archived dead letters": {dead, dead, true, false},
 		"with archived groups":       {dead, dead.Positions(), true, false},
-		"no dead-letter stream":             {stream, dead, true, false},
+		"no dead-letter stream":      {stream, dead, true, false},
 	} {
 		store := archivetest.NewMemory()
 		if _, err := store.Append(t.Context(), c.archived, evtid.ID{}, archivetest.Records(1, 1)); err != nil {
