@@ -8,7 +8,7 @@
 #   scripts/test.sh --install                    installs what the tests need, and runs no test
 #   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
-#   scripts/test.sh --chaos                      the storm, with every kind of fault
+#   scripts/test.sh --chaos                      the chaos test, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--chaos]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #

@@ -1,4 +1,4 @@
-# Each change runs .ci/run and govulncheck. Each night adds a long storm with new seeds on each server, all long tests, the tests under stalls, and fuzzing.
+# Each change runs .ci/run and govulncheck. Each night adds a long chaos test with new seeds on each server, all long tests, the tests under stalls, and fuzzing.
 name: CI
 
 on:
@@ -35,7 +35,7 @@ jobs:
         with: {go-version: "1.26", check-latest: true}
       - run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 
-  storm:
+  chaos:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:
       fail-fast: false
@@ -65,7 +65,7 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: storm-${{ matrix.server }}
+          name: chaos-${{ matrix.server }}
           path: /tmp/evtlog-chaos-*
 
   long:

@@ -32,8 +32,8 @@ func TestLongOrderSurvivesKillsAndFreezes(t *testing.T) {
 		t.Fatal(err)
 	}
 	var done atomic.Int64
-	var judge sync.WaitGroup
-	judge.Go(func() { checkOrder(t, in, &done) })
+	var checker sync.WaitGroup
+	checker.Go(func() { checkOrder(t, in, &done) })
 	progress := func() {
 		target := min(done.Load()+500, drillRecords)
 		wait.For(t, "more records are done", func() bool { return done.Load() >= target })
@@ -43,7 +43,7 @@ func TestLongOrderSurvivesKillsAndFreezes(t *testing.T) {
 	working := start()
 	progress()
 	standby := start()
-	defer func() { kill(working); kill(standby); _ = out.Close(); judge.Wait(); _ = in.Close() }()
+	defer func() { kill(working); kill(standby); _ = out.Close(); checker.Wait(); _ = in.Close() }()
 	round := 0
 	for ; done.Load() < drillRecords; round++ {
 		if round%2 == 0 {

@@ -289,7 +289,7 @@ func TestNothingIsDroppedWhileTheBucketFails(t *testing.T) {
 	}
 	t.Parallel()
 	for text, fault := range map[string]s3test.Fault{
-		"check the endpoint":    s3test.Away,
+		"check the endpoint":    s3test.Unavailable,
 		"check the credentials": s3test.Denied,
 		"ignores If-Match":      ignore("If-Match"),
 		"ignores If-None-Match": ignore("If-None-Match"),
@@ -433,7 +433,7 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 		check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Close(s.ctx))
 	}
 
-	s.s3.Fail(s3test.Away)
+	s.s3.Fail(s3test.Unavailable)
 	s.openStream()
 	s.append(1)
 	check(s.orders.Close(s.ctx))

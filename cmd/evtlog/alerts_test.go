@@ -73,7 +73,7 @@ func TestLongOutagesTriggerAlerts(t *testing.T) {
 	d.startNodes()
 	p.waitForQuiet()
 
-	d.bucket.Fail(s3test.Away)
+	d.bucket.Fail(s3test.Unavailable)
 	d.refuses.Store(true)
 	d.post()
 	wantPage("EvtlogBucketDown")

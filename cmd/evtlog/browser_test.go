@@ -101,7 +101,7 @@ func (r browserTest) open(t *testing.T, path string, v browser.View) *browser.Pa
 				t.Errorf("%s loads %s", path, asked)
 			}
 		}
-		for _, fault := range p.Faults() {
+		for _, fault := range p.Errors() {
 			t.Errorf("%s: %s", path, fault)
 		}
 		p.Close()
@@ -318,7 +318,7 @@ func wantAccessible(t *testing.T, p *browser.Page, what string) {
 		if err := p.SetView(browser.View{Width: 1280, Height: 900, Dark: dark}); err != nil {
 			t.Fatal(err)
 		}
-		barriers, err := p.Barriers()
+		barriers, err := p.AccessibilityViolations()
 		if err != nil {
 			t.Fatal(err)
 		}

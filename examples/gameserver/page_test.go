@@ -42,7 +42,7 @@ func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View
 	must(t, p.Go(url))
 	p.until(`document.querySelector("#clock").textContent && document.body.dataset.server === "up"`)
 	t.Cleanup(func() {
-		for _, fault := range p.Faults() {
+		for _, fault := range p.Errors() {
 			if !strings.HasPrefix(fault, "Failed to load resource") { // while the server is down
 				t.Errorf("%s: %s", name, fault)
 			}
@@ -61,7 +61,7 @@ func (p player) until(expression string) {
 	p.t.Helper()
 	if _, err := p.Until(expression, wait.Timeout); err != nil {
 		text, _ := browser.Eval[string](p.Page, "document.body.innerText")
-		p.t.Fatalf("%v; %s sees:\n%s\n%q", err, p.name, text, p.Faults())
+		p.t.Fatalf("%v; %s sees:\n%s\n%q", err, p.name, text, p.Errors())
 	}
 }
 
@@ -174,7 +174,7 @@ func TestLongThePageIsAccessible(t *testing.T) {
 		for _, view := range []browser.View{desktop, phone} {
 			must(t, ada.SetView(view))
 			ada.until(`document.documentElement.scrollWidth <= innerWidth`)
-			barriers, err := ada.Barriers()
+			barriers, err := ada.AccessibilityViolations()
 			must(t, err)
 			for _, barrier := range barriers {
 				t.Errorf("%s, %+v: %s", screen, view, barrier)

@@ -32,35 +32,35 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// This file and the others that begin with "adapter" have every call of evtlog's Go API. Of the wire format, the judge uses only the
-// names below.
+// The adapter files contain all calls to evtlog's Go API. Apart from that API, the test depends
+// only on the names below.
 
 const (
-	streamName      = evtlog.StreamName("storm/log")
-	keyPrefix       = "emq:{storm}:stream:"
+	streamName      = evtlog.StreamName("chaos/log")
+	keyPrefix       = "emq:{chaos}:stream:"
 	streamKey       = keyPrefix + "log"
 	publishedSuffix = ":archived" // the watermark, as foreign readers see it
 	reservedPrefix  = "evtlog_"   // of the fields that the tiers store, and readers do not show
-	clusterID       = "storm"
+	clusterID       = "chaos"
 )
 
 type id = evtid.ID
 
-// lastID ends a window that has no upper bound.
+// lastID is the upper bound of an unbounded window.
 var lastID = evtid.Max
 
-// nameOf returns the name of a stream of the history, and keyOf its key.
+// nameOf returns the full name of a stream, given its short name in the history.
 func nameOf(stream string) evtlog.StreamName {
-	return evtlog.StreamName("storm/" + cmp.Or(stream, "log"))
+	return evtlog.StreamName("chaos/" + cmp.Or(stream, "log"))
 }
 func keyOf(stream string) string { return keyPrefix + cmp.Or(stream, "log") }
 
-// errPoison makes a dead letter.
+// errPoison makes the consumer dead-letter a record immediately.
 var errPoison = evtlog.Dead("this record cannot be handled")
 
 func later(a, b id) id { return evtid.Later(a, b) }
 
-// parseID takes an entry id or a branded one.
+// parseID parses either a Redis entry ID or a record ID.
 func parseID(text string) (id, error) {
 	if strings.Contains(text, "-") {
 		return evtid.ParseEntry(text)
@@ -68,7 +68,7 @@ func parseID(text string) (id, error) {
 	return evtid.Parse(text)
 }
 
-// bounds are the ids of a window: After < id <= To.
+// bounds converts a time range to the ID range (after, last].
 func bounds(from, to time.Time) (after, last id) {
 	after, _ = evtid.Make(from.UnixMilli(), 0, 0)
 	last, _ = evtid.Make(to.UnixMilli(), evtid.MaxNode, evtid.MaxSeq)
@@ -89,7 +89,7 @@ type system struct {
 
 // openArchive opens "file:PATH" or the nodes "HOST:PORT,HOST:PORT". "" is none.
 func openArchive(where string) (archive.Archive, io.Closer, error) {
-	filestore.SetGCAge(sweepAge)
+	filestore.SetGCAge(gcAge)
 	if path, isFile := strings.CutPrefix(where, "file:"); isFile {
 		s, err := archivefile.Open(path)
 		for try := 1; try < 10 && errors.Is(err, archive.ErrLocked); try++ { // a killed process may still have it
@@ -133,7 +133,7 @@ func openSystem(ctx context.Context, j job, local archive.Archive, handle handle
 func (s *system) openStreams(ctx context.Context, j job, handle handler) (err error) {
 	var cfg fixture.Process
 	store := s.local
-	if planted("early-mark") && store != nil {
+	if bugEnabled("early-mark") && store != nil {
 		store = &earlyArchive{Archive: store}
 	}
 	for _, stream := range j.streams() {
@@ -168,12 +168,12 @@ func (s *system) stream(name string) *runtime.Stream { return s.rt.Stream(nameOf
 func streamConfig(j job, stream string, store archive.Archive) runtime.StreamConfig {
 	cfg := runtime.StreamConfig{Name: nameOf(stream), Archive: store, ReadOnly: j.Writers == 0}
 	if (stream == keyedStream || stream == ledgerStream) && j.Writers > 0 {
-		cfg.IdempotencyWindow = 2 * time.Hour // by the clock of Redis, which leaps by an hour
+		cfg.IdempotencyWindow = 2 * time.Hour // by the clock of Redis, which jumps by an hour
 	}
 	if j.Keep > 0 {
 		cfg.Retention = evtlog.KeepLast(j.keep(stream))
 	}
-	if j.Fold > 0 && stream == briefStream {
+	if j.ArchiveBatch > 0 && stream == briefStream {
 		cfg.Expire = expiry
 	}
 	if j.Dir != "" && stream == "" { // the in-process Redis has to apply its own limit
@@ -183,8 +183,8 @@ func streamConfig(j job, stream string, store archive.Archive) runtime.StreamCon
 	case j.Dir != "" && j.commits(stream): // Commit is the default
 	case j.commits(stream):
 		cfg.Durability = runtime.Commit
-	case j.Dir != "", j.Fold > 0 && stream != privateStream:
-		cfg.Durability = runtime.Batch(j.Fold)
+	case j.Dir != "", j.ArchiveBatch > 0 && stream != privateStream:
+		cfg.Durability = runtime.Batch(j.ArchiveBatch)
 	}
 	return cfg
 }
@@ -210,10 +210,10 @@ func streamOf(name evtlog.StreamName) string {
 	if name == streamName {
 		return ""
 	}
-	return strings.TrimPrefix(string(name), "storm/")
+	return strings.TrimPrefix(string(name), "chaos/")
 }
 
-// eventEntry keeps the ids of the events that the rules need, and any other event as text.
+// eventEntry converts a notice to a history entry. Notices that no rule needs are stored as text.
 func eventEntry(e notice.Notice) entry {
 	switch e := e.(type) {
 	case notice.Lost:
@@ -221,11 +221,11 @@ func eventEntry(e notice.Notice) entry {
 	case notice.Rewound:
 		return entry{What: rewound, Stream: streamOf(e.Stream), After: e.After, To: e.To}
 	case notice.Archived:
-		return entry{What: folded, Stream: streamOf(e.Stream), After: e.After, To: e.To}
+		return entry{What: archivedBatch, Stream: streamOf(e.Stream), After: e.After, To: e.To}
 	case notice.Trimmed:
 		return entry{What: trims, Stream: streamOf(e.Stream), To: e.Through, Count: int(e.Removed)}
 	case notice.GroupRestored:
-		return entry{What: putBack, Stream: streamOf(e.Stream), Group: e.Group, After: e.After}
+		return entry{What: groupRestored, Stream: streamOf(e.Stream), Group: e.Group, After: e.After}
 	case notice.GroupRecreated:
 		return entry{What: recreated, Stream: streamOf(e.Stream), Group: e.Group, After: e.At}
 	case notice.GroupStartedAtEnd:
@@ -234,7 +234,8 @@ func eventEntry(e notice.Notice) entry {
 	return entry{What: noted, Text: fmt.Sprintf("%T%+v", e, e)}
 }
 
-// toRecord compares all fields with those that were appended, which follow from the body.
+// toRecord converts a record for the history. The expected fields can be derived from its body, so
+// toRecord also detects altered fields.
 func toRecord(r evtlog.Record) record {
 	if r.Type() != "" {
 		return postingRecord(r)
@@ -327,7 +328,7 @@ func (s *system) resolve(ctx context.Context, stream string, at id) (string, err
 	return reply, err
 }
 
-// follow yields records after an id, and errors in between.
+// follow yields records after an ID, and errors in between.
 func (s *system) follow(ctx context.Context, stream string, after id) iter.Seq2[record, error] {
 	return func(yield func(record, error) bool) {
 		for rec, err := range s.stream(stream).Follow(ctx, after) {
@@ -379,12 +380,13 @@ func followOverHTTP(ctx context.Context, address string) iter.Seq2[record, error
 					return
 				}
 			}
-			pause(ctx, 50*time.Millisecond) // a request for each record would take the machine
+			pause(ctx, 50*time.Millisecond) // one request per record would overload the machine
 		}
 	}
 }
 
-// read returns the records that an entry asks for, oldest first, in the way that it names.
+// read performs the read that e describes, using the method e.Way. It returns the oldest record
+// first.
 func (s *system) read(ctx context.Context, e entry) ([]record, error) {
 	window := evtlog.Window{After: e.After, Reverse: e.Way == byReverse}
 	if e.To != lastID {
@@ -461,12 +463,13 @@ func (s *system) health() (string, string) {
 	if len(why) == 0 {
 		return ok, ""
 	}
-	return unwell, strings.Join(why, "; ")
+	return unhealthy, strings.Join(why, "; ")
 }
 
 func (s *system) stop(ctx context.Context) error { return s.rt.Stop(ctx) }
 
-// earlyArchive is the plant "early-mark": it replies a moment before the records are stored.
+// earlyArchive implements the seeded bug "early-mark". It confirms an append before the records are
+// stored.
 type earlyArchive struct {
 	archive.Archive
 	mu   sync.Mutex

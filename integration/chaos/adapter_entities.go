@@ -16,7 +16,8 @@ import (
 // postings names the one event of ledgerStream.
 var postings = evtlog.Types[posting]{"posted": {}}
 
-// startAccounts starts the entities. They are few and leave soon, so they are rebuilt all the time.
+// startAccounts starts the entities. The limits are low, so that entities are constantly evicted
+// and rebuilt.
 func (s *system) startAccounts(ctx context.Context, observe func(entry)) (err error) {
 	s.accounts, err = entity.Start(ctx, s.stream(ledgerStream), entity.Config[account, posting]{
 		Apply: applyAndReportSnapshots(observe), Types: postings, Snapshot: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
@@ -48,10 +49,10 @@ func (s *system) command(ctx context.Context, e entry) entry {
 	}
 	reply := e
 	var err error
-	if e.Once == "" {
+	if e.IdempotencyKey == "" {
 		_, err = s.accounts.Do(ctx, e.Key, decide)
 	} else {
-		_, reply.Repeated, err = s.accounts.DoOnce(ctx, e.Key, e.Once, decide)
+		_, reply.Duplicate, err = s.accounts.DoOnce(ctx, e.Key, e.IdempotencyKey, decide)
 	}
 	reply.Reply, _ = replyOf(err, id{})
 	if errors.Is(err, errDeclined) {

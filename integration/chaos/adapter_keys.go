@@ -27,12 +27,13 @@ import (
 const (
 	// expiry is the age at which the records of briefStream expire.
 	expiry = 15 * time.Second
-	// sweepAge replaces the hour after which an archive deletes the entries that it has dropped.
-	sweepAge = 5 * time.Second
+	// gcAge shortens the time after which an archive deletes dropped entries, which is normally an
+	// hour.
+	gcAge = 5 * time.Second
 )
 
-// withBucket puts the bucket below an archive. Losses are not reported among the records that have
-// left the archive, so the main stream stays there for longer than any outage.
+// withBucket adds the bucket to an archive. evtlog reports no loss in a range that has moved to the
+// bucket, so the main stream stays in the archive for longer than any outage lasts.
 func withBucket(store archive.Archive, bucket, stream string) (archive.Archive, error) {
 	cfg := tier.Config{Bucket: bucket, UploadEvery: 2 * time.Second, Local: 3 * time.Second}
 	switch stream {
@@ -44,22 +45,23 @@ func withBucket(store archive.Archive, bucket, stream string) (archive.Archive, 
 	return tier.New(store, cfg)
 }
 
-// appendAtomic sends a request, and returns it with its reply. To is the last id of a conflict.
+// appendAtomic sends a request, and returns it with its reply. To is the last ID of a conflict.
 func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 	var records [][]evtlog.Field
 	for _, body := range e.bodies() {
 		records = append(records, fieldsOf(body))
 	}
-	at, repeated, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Precondition{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
+	at, repeated, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Precondition{IfLast: e.ifLast(), IdempotencyKey: e.IdempotencyKey}, records...)
 	e.Reply, e.ID = replyOf(err, at)
-	e.Repeated, e.Mismatch, e.Text = repeated, errors.Is(err, evtlog.ErrIdempotencyMismatch), text(err)
+	e.Duplicate, e.Mismatch, e.Text = repeated, errors.Is(err, evtlog.ErrIdempotencyMismatch), text(err)
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is {
 		e.Conflict, e.To = true, conflict.Last
 	}
 	return e
 }
 
-// mark returns the range of a stream that the archive itself has. It needs no Redis, and wakes no actor.
+// mark reads a stream's floor and watermark directly from the archive, without using Redis or
+// waking any actor.
 func (s *system) mark(ctx context.Context, stream string) (entry, error) {
 	e := entry{What: marked, Stream: stream, Began: now()}
 	var errMark, errFloor error
@@ -120,7 +122,7 @@ func (s *system) waitArchived(ctx context.Context, stream string, at id) error {
 	return s.stream(stream).WaitArchived(ctx, at)
 }
 
-// backUp returns a backup of an archive file. It leaves out the bucket, which other rules check.
+// backUp returns a backup of an archive file. It omits the bucket, which other rules check.
 func backUp(store archive.Archive) ([]byte, error) {
 	var tar bytes.Buffer
 	err := backup.Write(context.Background(), &tar, filestore.Of(store), backup.Contents{})
@@ -144,7 +146,7 @@ func unpack(ctx context.Context, tar []byte, dir string) (e entry, err error) {
 	return entry{After: f.Dropped, To: mark, Records: records}, errors.Join(errFloor, errMark, errRead)
 }
 
-// floor returns the ids up to which a stream has expired, and has left the archive.
+// floor returns the IDs up to which a stream has expired, and has left the archive.
 func (s *system) floor(ctx context.Context, stream string) (deleted, dropped id, err error) {
 	f, err := s.store.Floor(ctx, nameOf(stream))
 	return f.Deleted, f.Dropped, err

@@ -18,8 +18,8 @@ const module = "github.com/evtlog/evtlog"
 //go:embed testdata/clock.c
 var clockSource string
 
-// sweepSource is added to the evtlog command, which has no setting for it.
-var sweepSource = fmt.Sprintf("package main\nimport %q\nfunc init() { filestore.SetGCAge(%d) }\n", module+"/internal/storage/filestore", sweepAge)
+// gcAgeSource is compiled into the evtlog command to set gcAge, for which the command has no flag.
+var gcAgeSource = fmt.Sprintf("package main\nimport %q\nfunc init() { filestore.SetGCAge(%d) }\n", module+"/internal/storage/filestore", gcAge)
 
 // programs are the paths of the workers' program, and of the evtlog command, which runs the nodes.
 type programs struct {
@@ -29,10 +29,10 @@ type programs struct {
 }
 
 // build builds the programs in dir. The workers run this program, unless they need edits to the source of evtlog.
-func build(ctx context.Context, dir string, onDirectory, withPlants bool) (p programs, err error) {
+func build(ctx context.Context, dir string, onDirectory, withBugs bool) (p programs, err error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
-		return p, fmt.Errorf("find the source of evtlog: %w; run the storm in its repository", err)
+		return p, fmt.Errorf("find the source of evtlog: %w; run the chaos test in its repository", err)
 	}
 	root := strings.TrimSpace(string(out))
 	if unmount, err := mount(dir); err == nil {
@@ -44,7 +44,7 @@ func build(ctx context.Context, dir string, onDirectory, withPlants bool) (p pro
 			return p, err
 		}
 	}
-	sources, err := workerSources(root, onDirectory, withPlants)
+	sources, err := workerSources(root, onDirectory, withBugs)
 	if err != nil {
 		return p, err
 	}
@@ -62,7 +62,7 @@ func (p *programs) buildForServers(ctx context.Context, root, dir string) error 
 	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O1", "-x", "c", "-", "-o", p.binary+"-clock.so")
 	cc.Stdin = strings.NewReader(clockSource)
 	p.machine.movesClock = cc.Run() == nil
-	return buildWith(ctx, p.binary, "cmd/evtlog", map[string]string{filepath.Join(root, "cmd/evtlog/storm.go"): sweepSource})
+	return buildWith(ctx, p.binary, "cmd/evtlog", map[string]string{filepath.Join(root, "cmd/evtlog/chaos.go"): gcAgeSource})
 }
 
 // hasRaceDetector reports whether this program was built with -race.
@@ -72,10 +72,10 @@ func hasRaceDetector() bool {
 }
 
 // workerSources returns the edited files from which the workers are built, by their paths.
-func workerSources(root string, onDirectory, withPlants bool) (sources map[string]string, err error) {
+func workerSources(root string, onDirectory, withBugs bool) (sources map[string]string, err error) {
 	sources = map[string]string{}
-	if withPlants {
-		sources, err = plantedSources(root)
+	if withBugs {
+		sources, err = sourcesWithBugs(root)
 		if err != nil {
 			return nil, err
 		}

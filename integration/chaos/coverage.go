@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// coverage counts how often the things happened that the rules are about.
+// coverage counts the situations that the rules check, to show that a passing run has exercised
+// them.
 type coverage map[string]int
 
 func coverageOf(f *facts) coverage {
@@ -24,27 +25,27 @@ func coverageOf(f *facts) coverage {
 		c[name] = n // a zero is shown too
 	}
 	for _, e := range f.keyed.all(appended, accepted, windowed, handled, failed) {
-		count("if_last_won", e.Guarded && e.Reply == ok)
+		count("if_last_won", e.Conditional && e.Reply == ok)
 		count("conflicts", e.Conflict)
-		count("idempotent_repeats", e.What == accepted && e.Repeated)
+		count("idempotent_repeats", e.What == accepted && e.Duplicate)
 		count("mismatches", e.Mismatch)
 		count("idempotent_in_pages", (e.Way == byFollow || e.Way == byLongPoll) && slices.ContainsFunc(e.Records, f.keyed.isIdempotent))
 		count("key_reads", e.What == windowed && e.Reply == ok && e.Key != "")
 		count("ordered_handled", e.What == handled && e.Group == orderedGroup)
 		count("ordered_failures", e.What == failed)
 	}
-	c["repeats_across_wipes"] = f.keyed.repeatsAcrossWipes()
+	c["repeats_across_wipes"] = f.keyed.duplicatesAcrossWipes()
 	for _, e := range f.private.all(erased, backedUp) {
 		count("erasures", e.What == erased)
 		count("backups", e.What == backedUp && e.Reply == ok)
 		count("backups_with_known_bytes", e.What == backedUp && len(e.Records) > 0)
 	}
 	for _, e := range f.ledger.replies {
-		count("commands", e.Reply == ok && !e.Repeated)
+		count("commands", e.Reply == ok && !e.Duplicate)
 		count("commands_declined", e.Reply == declined)
-		count("commands_repeated", e.Repeated)
+		count("commands_repeated", e.Duplicate)
 		count("commands_uncertain", e.Reply == uncertain)
-		count("panics", e.Reply == rejected && (e.Mishap == decidePanics || e.Mishap == applyPanics))
+		count("panics", e.Reply == rejected && (e.InjectedFailure == decidePanics || e.InjectedFailure == applyPanics))
 	}
 	c["accounts_erased"] = len(f.ledger.all(erased))
 	c["accounts_broken"] = len(ledgerOf(f.ledger).unsound)
@@ -52,8 +53,8 @@ func coverageOf(f *facts) coverage {
 	if f.onDirectory {
 		c["evicted"] = f.evicted()
 	}
-	c["delayed"] = len(f.ledger.given[delayedGroup])
-	c["followed_over_http"] = len(f.given[browser])
+	c["delayed"] = len(f.ledger.deliveries[delayedGroup])
+	c["followed_over_http"] = len(f.deliveries[browser])
 	for _, fault := range f.faults {
 		if fault.Reply == damagingSnapshots {
 			c["snapshots_damaged"] += fault.Count
@@ -96,8 +97,9 @@ func (f *facts) evicted() (n int) {
 	return n
 }
 
-// repeatsAcrossWipes counts the repeats that only the archive can have known: the first reply came before a wipe.
-func (f *facts) repeatsAcrossWipes() (n int) {
+// duplicatesAcrossWipes counts the duplicate appends whose original was acknowledged before a wipe,
+// so that their idempotency keys must have come from the archive.
+func (f *facts) duplicatesAcrossWipes() (n int) {
 	for _, calls := range f.idempotentCalls() {
 		for _, e := range calls {
 			if e.What == accepted && slices.ContainsFunc(calls, func(first entry) bool { return first.ID == e.ID && f.wipedBetween(first, e) }) {
@@ -128,7 +130,7 @@ func (c coverage) String() string {
 }
 
 // snapshots counts the snapshots that the nodes have received.
-func (s *storm) snapshots() (count int) {
+func (s *runner) snapshots() (count int) {
 	for _, n := range s.nodes {
 		log, _ := os.ReadFile(filepath.Join(s.dir, n.name+".log"))
 		count += bytes.Count(log, []byte(snapshotLine))

@@ -61,8 +61,8 @@ var directoryEdits = []sourceEdit{
 	{"runtime/entity/snapshot.go", "= 1000 // events", "= 10"},
 }
 
-// standInIsChosen reports whether EVTLOG_REDIS_SERVER selects the in-process Redis.
-func standInIsChosen() bool { return devredis.Binary() == "in-process" }
+// inProcessIsChosen reports whether EVTLOG_REDIS_SERVER selects the in-process Redis.
+func inProcessIsChosen() bool { return devredis.Binary() == "in-process" }
 
 // hasServer reports whether Redis is a separate process.
 func hasServer(s setup) bool { return s.persistence != inProcess }
@@ -71,7 +71,7 @@ func hasServer(s setup) bool { return s.persistence != inProcess }
 func hasDirectory(s setup) bool { return !hasServer(s) }
 
 // prepareDirectory chooses the address of the in-process Redis, and puts the data directory on the small disk.
-func (s *storm) prepareDirectory() error {
+func (s *runner) prepareDirectory() error {
 	address, err := freeport.Address()
 	if err != nil {
 		return err
@@ -81,8 +81,8 @@ func (s *storm) prepareDirectory() error {
 	return nil
 }
 
-// cause causes a fault. In a directory plan, it also records the effect on the in-process Redis.
-func (s *storm) cause(ctx context.Context, f fault, e *entry) error {
+// inject causes a fault. In a directory plan, it also records the effect on the in-process Redis.
+func (s *runner) inject(ctx context.Context, f fault, e *entry) error {
 	if hasServer(s.setup) {
 		return f.do(ctx, s, e)
 	}
@@ -90,8 +90,8 @@ func (s *storm) cause(ctx context.Context, f fault, e *entry) error {
 	before := host.incarnation()
 	previousExit := s.history.last(host.name, exited, "").Ended
 	err := f.do(ctx, s, e)
-	if e.Hits == host.name {
-		e.Hits = ""
+	if e.Target == host.name {
+		e.Target = ""
 	}
 	if host.incarnation() == before {
 		return err
@@ -105,7 +105,7 @@ func (s *storm) cause(ctx context.Context, f fault, e *entry) error {
 }
 
 // damageSnapshots kills the worker, and damages its entity snapshots as a power failure could.
-func damageSnapshots(_ context.Context, s *storm, e *entry) error {
+func damageSnapshots(_ context.Context, s *runner, e *entry) error {
 	host := s.anyWorker(e)
 	host.kill()
 	files, err := filepath.Glob(filepath.Join(s.data, "snapshots", "*", "*"))
@@ -122,7 +122,7 @@ func damageSnapshots(_ context.Context, s *storm, e *entry) error {
 }
 
 // damageFile removes a file, truncates it, or changes one of its bytes.
-func (s *storm) damageFile(path string) error {
+func (s *runner) damageFile(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return err

@@ -42,12 +42,12 @@ func TestRulesOnDirectory(t *testing.T) {
 		{name: "a clean stop loses a record", edit: then(missing, stopSucceeds, stop), rule: present, broken: true},
 		{name: "a clean stop loses an event", edit: then(missingPosting, stopSucceeds, stop), rule: trueReplies, broken: true},
 		{name: "a stop fails after another fault", edit: then(earlierFault, stopFails, stop), rule: cleanStop, broken: true},
-		{name: "a kill causes a redelivery", edit: then(kill, redelivery), rule: fewRepeats},
-		{name: "a freeze leaves a record unfinished at a stop", edit: then(freeze, stopSucceeds, stop, redelivery), rule: fewRepeats},
-		{name: "a clean stop causes a redelivery", edit: then(stopSucceeds, stop, redelivery), rule: fewRepeats, broken: true},
+		{name: "a kill causes a redelivery", edit: then(kill, redelivery), rule: fewRedeliveries},
+		{name: "a freeze leaves a record unfinished at a stop", edit: then(freeze, stopSucceeds, stop, redelivery), rule: fewRedeliveries},
+		{name: "a clean stop causes a redelivery", edit: then(stopSucceeds, stop, redelivery), rule: fewRedeliveries, broken: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			violations := judge(onDirectory(test.edit(sound()), test.commit)).Broken[test.rule]
+			violations := checkHistory(onDirectory(test.edit(sound()), test.commit)).Broken[test.rule]
 			if broken := violations > 0; broken != test.broken {
 				t.Errorf("rule %q is broken: %v, want %v", test.rule, broken, test.broken)
 			}

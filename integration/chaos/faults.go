@@ -20,10 +20,10 @@ type fault struct {
 	name string
 	// needs reports whether the system can have this fault. nil means that any system can.
 	needs func(setup) bool
-	// do causes the fault, and adds its target to the entry. If Redis may lose records, do
-	// sets Since: the records that were acknowledged after it, and are not archived, may be
-	// lost. With To, only those up to that id.
-	do func(context.Context, *storm, *entry) error
+	// do injects the fault and records its target in the entry. If Redis may lose data, do sets
+	// Since, which means that unarchived records acknowledged after that time may be lost. If it
+	// also sets To, only records up to that ID are affected.
+	do func(context.Context, *runner, *entry) error
 }
 
 var faults = []fault{
@@ -51,34 +51,36 @@ var faults = []fault{
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", hasDisk, fillDisk},
 	{damagingSnapshots, hasDirectory, damageSnapshots},
-	{leaping, hasClock, leapClock},
+	{clockJump, hasClock, shiftClock},
 }
 
-// outages last until health reports them. A run has at most one of its own choice, because it takes
-// as long as five other faults.
+// outages are faults that last until the workers' health reports them. A random schedule contains
+// at most one, because an outage takes as long as five other faults.
 var outages = []fault{
-	{"Redis is away for long", hasServer, redisAway},
-	{"the archive is away for long", hasNodes, archiveAway},
-	{"the bucket is away for long", nil, bucketAwayForLong},
+	{"Redis is down for a long time", hasServer, redisOutage},
+	{"the archive is down for a long time", hasNodes, archiveOutage},
+	{"the bucket is down for a long time", nil, longBucketOutage},
 }
 
-// theArchive is the target of the faults of nodes, disk and bucket. They reach each process with the archive.
+// theArchive is the target of faults in the nodes, the disk and the bucket. They affect every
+// process that uses the archive.
 const theArchive = "archive"
 
-// An entry has one of these marks if its fault lasts so long that health has to report it.
+// An outage stores one of these values in its entry's Group, to state how many workers must report
+// it.
 const (
 	allKnow = "all know"
 	oneKnow = "one knows"
 )
 
-// The names of the faults that the judge looks for.
+// The names of the faults that the checker looks for.
 const (
 	deleting          = "delete the stream"
 	trimming          = "another program trims"
 	killingRedis      = "kill Redis"
 	stopping          = "stop a process cleanly"
 	damagingSnapshots = "damage the entity snapshots"
-	leaping           = "the clock of Redis leaps"
+	clockJump         = "the clock of Redis jumps"
 )
 
 // setup is what decides which faults are possible: the plan of a seed, and what the machine allows.
@@ -93,53 +95,53 @@ func hasDisk(s setup) bool    { return s.mounts }
 func hasClock(s setup) bool   { return s.movesClock && hasServer(s) }
 func keepsFiles(s setup) bool { return s.persistence != "memory" && hasServer(s) }
 
-// moment returns a time between the two.
-func (s *storm) moment(least, most time.Duration) time.Duration {
+// randomDuration returns a duration in the range [least, most).
+func (s *runner) randomDuration(least, most time.Duration) time.Duration {
 	return least + time.Duration(s.random.Int64N(int64(most-least)))
 }
 
-func (s *storm) anyWorker(e *entry) *member {
+func (s *runner) anyWorker(e *entry) *member {
 	w := s.workers[s.random.IntN(len(s.workers))]
-	e.Body, e.Hits = w.name, w.name
+	e.Body, e.Target = w.name, w.name
 	return w
 }
 
-func (s *storm) anyNode(e *entry) *node {
+func (s *runner) anyNode(e *entry) *node {
 	n := s.nodes[s.random.IntN(len(s.nodes))]
-	e.Body, e.Hits = n.name, theArchive
+	e.Body, e.Target = n.name, theArchive
 	return n
 }
 
 // anyProcess is a worker or a node of the archive.
-func (s *storm) anyProcess(e *entry) *process {
+func (s *runner) anyProcess(e *entry) *process {
 	if n := s.random.IntN(len(s.workers) + len(s.nodes)); n < len(s.nodes) {
-		e.Body, e.Hits = s.nodes[n].name, theArchive
+		e.Body, e.Target = s.nodes[n].name, theArchive
 		return s.nodes[n].process
 	}
 	return s.anyWorker(e).process
 }
 
-func killProcess(ctx context.Context, s *storm, e *entry) error {
+func killProcess(ctx context.Context, s *runner, e *entry) error {
 	return s.killAndStart(ctx, s.anyProcess(e))
 }
 
-func (s *storm) killAndStart(ctx context.Context, p *process) error {
+func (s *runner) killAndStart(ctx context.Context, p *process) error {
 	p.kill()
-	pause(ctx, s.moment(0, 2*time.Second))
+	pause(ctx, s.randomDuration(0, 2*time.Second))
 	return p.start()
 }
 
-func freezeProcess(ctx context.Context, s *storm, e *entry) error {
-	s.anyProcess(e).freeze(ctx, s.moment(100*time.Millisecond, 5*time.Second))
+func freezeProcess(ctx context.Context, s *runner, e *entry) error {
+	s.anyProcess(e).freeze(ctx, s.randomDuration(100*time.Millisecond, 5*time.Second))
 	return nil
 }
 
 // network is a fault between one worker and Redis.
-func network(most time.Duration, harm func(*faultproxy.Proxy, *rand.Rand)) func(context.Context, *storm, *entry) error {
-	return func(ctx context.Context, s *storm, e *entry) error {
+func network(most time.Duration, harm func(*faultproxy.Proxy, *rand.Rand)) func(context.Context, *runner, *entry) error {
+	return func(ctx context.Context, s *runner, e *entry) error {
 		p := s.anyWorker(e).proxy
 		harm(p, s.random)
-		pause(ctx, s.moment(most/5, most))
+		pause(ctx, s.randomDuration(most/5, most))
 		p.Heal()
 		return nil
 	}
@@ -155,40 +157,39 @@ func delay(p *faultproxy.Proxy, r *rand.Rand) {
 	p.Delay(time.Duration(5+r.IntN(300)) * time.Millisecond)
 }
 
-func freezeRedis(ctx context.Context, s *storm, _ *entry) error {
-	s.redis.freeze(ctx, s.moment(100*time.Millisecond, 4*time.Second))
+func freezeRedis(ctx context.Context, s *runner, _ *entry) error {
+	s.redis.freeze(ctx, s.randomDuration(100*time.Millisecond, 4*time.Second))
 	return nil
 }
 
-func killRedis(ctx context.Context, s *storm, e *entry) error {
+func killRedis(ctx context.Context, s *runner, e *entry) error {
 	s.redis.kill()
 	e.Since = survives[s.plan.persistence](s)
-	pause(ctx, s.moment(0, time.Second))
-	return s.returned(ctx, s.redis.up)
+	pause(ctx, s.randomDuration(0, time.Second))
+	return s.restartRedis(ctx, s.redis.up)
 }
 
-// survives returns a moment: Redis still has the records that were acknowledged before it,
-// after it was killed. 0 means all records. The moment depends on the persistence of Redis.
-// Only the process is killed, and not the machine, so data that was written to a file is not
-// lost.
-var survives = map[string]func(*storm) int64{
-	"always":   func(*storm) int64 { return 0 },
-	"everysec": func(*storm) int64 { return now() - 2*time.Second.Microseconds() }, // a write may wait so long for an fsync
-	"snapshot": func(s *storm) int64 {
+// survives maps each persistence mode to the time before which acknowledged records survive a kill
+// of Redis, or 0 if all records survive. Only the process is killed, so everything that it has
+// written to a file is kept.
+var survives = map[string]func(*runner) int64{
+	"always":   func(*runner) int64 { return 0 },
+	"everysec": func(*runner) int64 { return now() - 2*time.Second.Microseconds() }, // a write may wait so long for an fsync
+	"snapshot": func(s *runner) int64 {
 		file, err := os.Stat(filepath.Join(s.redis.data, "dump.rdb"))
 		if err != nil {
 			return everything
 		}
 		return file.ModTime().Add(-3 * time.Second).UnixMicro() // it took a while to write
 	},
-	"memory": func(*storm) int64 { return everything },
+	"memory": func(*runner) int64 { return everything },
 }
 
 // everything is the value of Since if Redis has lost all records.
 const everything = 1
 
-// returned starts Redis with up, and records its watermarks before any worker can connect.
-func (s *storm) returned(ctx context.Context, up func(context.Context) error) error {
+// restartRedis starts Redis with up, and records its watermarks before any worker can connect.
+func (s *runner) restartRedis(ctx context.Context, up func(context.Context) error) error {
 	for _, w := range s.workers {
 		w.proxy.Refuse(true)
 		w.proxy.CutAll()
@@ -207,21 +208,22 @@ func (s *storm) returned(ctx context.Context, up func(context.Context) error) er
 		if err != nil {
 			return err
 		}
-		s.history.add(entry{Ended: now(), By: "storm", What: restored, Stream: stream, To: published})
+		s.history.add(entry{Ended: now(), By: "chaos", What: restored, Stream: stream, To: published})
 	}
 	return nil
 }
 
 // returnOlder restarts Redis with older files: a snapshot, or a truncated append-only file.
-func returnOlder(ctx context.Context, s *storm, e *entry) error {
-	if err := s.setBack(e, func() { pause(ctx, s.moment(200*time.Millisecond, 3*time.Second)) }); err != nil {
+func returnOlder(ctx context.Context, s *runner, e *entry) error {
+	if err := s.rollBackRedis(e, func() { pause(ctx, s.randomDuration(200*time.Millisecond, 3*time.Second)) }); err != nil {
 		return err
 	}
-	return s.returned(ctx, s.redis.up)
+	return s.restartRedis(ctx, s.redis.up)
 }
 
-// setBack lets Redis run during a call, kills it, and restores the files from before.
-func (s *storm) setBack(e *entry, meanwhile func()) error {
+// rollBackRedis saves the files of Redis, calls meanwhile, kills Redis and restores the saved
+// files.
+func (s *runner) rollBackRedis(e *entry, meanwhile func()) error {
 	e.Since = now()
 	saved := s.redis.data + ".saved"
 	if err := copyFiles(saved, s.redis.data); err != nil {
@@ -236,7 +238,7 @@ func (s *storm) setBack(e *entry, meanwhile func()) error {
 }
 
 // failOver promotes a replica that lacks the newest records.
-func failOver(ctx context.Context, s *storm, e *entry) error {
+func failOver(ctx context.Context, s *runner, e *entry) error {
 	_, port, _ := net.SplitHostPort(s.redis.addr)
 	s.replicas++
 	replica, err := s.newRedis(ctx, fmt.Sprintf("redis-%d", s.replicas))
@@ -252,16 +254,16 @@ func failOver(ctx context.Context, s *storm, e *entry) error {
 		return err
 	}
 	e.Since = now() - time.Second.Microseconds() // the replica may lag a little even before
-	replica.freeze(ctx, s.moment(0, 2*time.Second))
+	replica.freeze(ctx, s.randomDuration(0, 2*time.Second))
 	s.redis.kill()
-	return s.returned(ctx, func(ctx context.Context) error {
+	return s.restartRedis(ctx, func(ctx context.Context) error {
 		s.redis = replica
 		_, err := redisDo(ctx, replica.url(), "REPLICAOF", "NO", "ONE")
 		return err
 	})
 }
 
-func deleteStream(ctx context.Context, s *storm, e *entry) error {
+func deleteStream(ctx context.Context, s *runner, e *entry) error {
 	e.Since = everything
 	var keys []any
 	for _, stream := range allStreams {
@@ -271,15 +273,15 @@ func deleteStream(ctx context.Context, s *storm, e *entry) error {
 	return err
 }
 
-func flushAll(ctx context.Context, s *storm, e *entry) error {
+func flushAll(ctx context.Context, s *runner, e *entry) error {
 	e.Since = everything
 	_, err := redisDo(ctx, s.redis.url(), "FLUSHALL")
 	return err
 }
 
 // foreignTrim cuts the streams at a moment of the last three seconds.
-func foreignTrim(ctx context.Context, s *storm, e *entry) error {
-	at := time.Now().Add(-s.moment(0, 3*time.Second))
+func foreignTrim(ctx context.Context, s *runner, e *entry) error {
+	at := time.Now().Add(-s.randomDuration(0, 3*time.Second))
 	e.Since = everything
 	e.To, _ = bounds(at, at)
 	for _, stream := range allStreams {
@@ -290,66 +292,69 @@ func foreignTrim(ctx context.Context, s *storm, e *entry) error {
 	return nil
 }
 
-func rejectLogins(ctx context.Context, s *storm, _ *entry) error {
+func rejectLogins(ctx context.Context, s *runner, _ *entry) error {
 	_, errOff := redisDo(ctx, s.redis.url(), "ACL", "SETUSER", user, "off")
 	_, errKill := redisDo(ctx, s.redis.url(), "CLIENT", "KILL", "USER", user)
-	pause(ctx, s.moment(time.Second, 5*time.Second))
+	pause(ctx, s.randomDuration(time.Second, 5*time.Second))
 	_, errOn := redisDo(ctx, s.redis.url(), "ACL", "SETUSER", user, "on")
 	return errors.Join(errOff, errKill, errOn)
 }
 
-func memoryLimit(ctx context.Context, s *storm, _ *entry) error {
+func memoryLimit(ctx context.Context, s *runner, _ *entry) error {
 	return s.whileFull(ctx, func() error { return nil })
 }
 
 // restartWhileFull keeps Redis full until a worker has started again.
-func restartWhileFull(ctx context.Context, s *storm, e *entry) error {
+func restartWhileFull(ctx context.Context, s *runner, e *entry) error {
 	return s.whileFull(ctx, func() error {
 		w := s.anyWorker(e)
-		e.Hits = ""
+		e.Target = ""
 		w.kill()
 		if err := w.start(); err != nil {
 			return err
 		}
-		return s.each(ctx, "has started while Redis is full", func(w *member) bool { return s.said(w, started) })
+		return s.awaitWorkers(ctx, "has started while Redis is full", func(w *member) bool { return s.hasReported(w, started) })
 	})
 }
 
 // whileFull holds Redis above its memory limit during f, and for some seconds more.
-func (s *storm) whileFull(ctx context.Context, f func() error) error {
+func (s *runner) whileFull(ctx context.Context, f func() error) error {
 	if _, err := redisDo(ctx, s.redis.url(), "CONFIG", "SET", "maxmemory", "1"); err != nil {
 		return err
 	}
 	if err := f(); err != nil {
 		return err
 	}
-	pause(ctx, s.moment(500*time.Millisecond, 6*time.Second))
+	pause(ctx, s.randomDuration(500*time.Millisecond, 6*time.Second))
 	_, err := redisDo(ctx, s.redis.url(), "CONFIG", "SET", "maxmemory", "0")
 	return err
 }
 
 // isolateNode blocks the traffic from the other nodes to one node.
-func isolateNode(ctx context.Context, s *storm, e *entry) error {
+func isolateNode(ctx context.Context, s *runner, e *entry) error {
 	n := s.anyNode(e)
 	n.proxy.Silence(true)
-	pause(ctx, s.moment(time.Second, 5*time.Second))
+	pause(ctx, s.randomDuration(time.Second, 5*time.Second))
 	n.proxy.Heal()
 	return nil
 }
 
 // damageNode changes a few bytes in a file of a node. It is always the same node, so that the
 // others have an undamaged copy. The node may meet the damage at any later time.
-func damageNode(ctx context.Context, s *storm, e *entry) error {
+func damageNode(ctx context.Context, s *runner, e *entry) error {
 	n := s.nodes[2]
-	e.Hits = theArchive
+	e.Target = theArchive
 	n.kill()
 	n.mu.Lock()
 	n.repair = n.moveDamagedFiles
 	n.mu.Unlock()
 	defer func() { pause(ctx, time.Second) }()
 	files, err := filepath.Glob(filepath.Join(n.dir, "*.db"))
-	if err != nil || len(files) == 0 {
+	if err != nil {
 		return errors.Join(err, n.start())
+	}
+	if len(files) == 0 {
+		return n.start()
 	}
 	e.Body = files[s.random.IntN(len(files))]
 	data, err := os.ReadFile(e.Body)
@@ -362,19 +367,20 @@ func damageNode(ctx context.Context, s *storm, e *entry) error {
 	return errors.Join(os.WriteFile(e.Body, data, 0o600), n.start())
 }
 
-// moveDamagedFiles does what a node asks for when it ends with damaged files.
+// moveDamagedFiles acts as the operator of a node that has exited because of damaged files. It
+// moves the files aside, so that the node can rejoin.
 func (n *node) moveDamagedFiles(exitCode int) bool {
 	const damaged = 6
 	if exitCode != damaged {
 		return false
 	}
 	n.repair = nil // new files must not be damaged
-	n.storm.history.add(entry{Ended: now(), By: "storm", What: noted, Hits: theArchive, Text: n.name + " has ended with damaged files, and joins again"})
+	n.runner.history.add(entry{Ended: now(), By: "chaos", What: noted, Target: theArchive, Text: n.name + " has ended with damaged files, and joins again"})
 	return os.Rename(n.dir, fmt.Sprintf("%s.damaged-%d", n.dir, n.n)) == nil
 }
 
 // smallDisk mounts a small disk for a directory, if this user can.
-func (s *storm) smallDisk(dir string) error {
+func (s *runner) smallDisk(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -398,8 +404,8 @@ func mount(dir string) (unmount func(), err error) {
 	return func() { _ = exec.Command("umount", "-l", dir).Run() }, nil
 }
 
-func fillDisk(ctx context.Context, s *storm, e *entry) error {
-	e.Hits = theArchive
+func fillDisk(ctx context.Context, s *runner, e *entry) error {
+	e.Target = theArchive
 	filler, err := os.Create(filepath.Join(s.disk, "filler"))
 	if err != nil {
 		return err
@@ -407,24 +413,24 @@ func fillDisk(ctx context.Context, s *storm, e *entry) error {
 	for err == nil {
 		_, err = filler.Write(make([]byte, 1<<20))
 	}
-	pause(ctx, s.moment(time.Second, 4*time.Second))
+	pause(ctx, s.randomDuration(time.Second, 4*time.Second))
 	return errors.Join(filler.Close(), os.Remove(filler.Name()))
 }
 
-// leapClock moves the clock of Redis by seconds or by an hour, and back.
-func leapClock(ctx context.Context, s *storm, e *entry) error {
+// shiftClock moves the clock of Redis by seconds or by an hour, and back.
+func shiftClock(ctx context.Context, s *runner, e *entry) error {
 	leap := []time.Duration{-5 * time.Second, 5 * time.Second, -time.Hour, time.Hour}[s.random.IntN(4)]
 	e.Body = leap.String()
 	if err := s.setClock(leap); err != nil {
 		return err
 	}
-	pause(ctx, s.moment(time.Second, 4*time.Second))
+	pause(ctx, s.randomDuration(time.Second, 4*time.Second))
 	return s.setClock(0)
 }
 
 // setClock writes what testdata/clock.c adds to the time.
-func (s *storm) setClock(offset time.Duration) error {
-	f, err := os.OpenFile(s.clock, os.O_CREATE|os.O_WRONLY, 0o600) // truncated, it would end who has mapped it
+func (s *runner) setClock(offset time.Duration) error {
+	f, err := os.OpenFile(s.clock, os.O_CREATE|os.O_WRONLY, 0o600) // truncating the file would crash a process that has mapped it
 	if err != nil {
 		return err
 	}
@@ -432,14 +438,14 @@ func (s *storm) setClock(offset time.Duration) error {
 	return errors.Join(err, f.Close())
 }
 
-func redisAway(ctx context.Context, s *storm, e *entry) error {
+func redisOutage(ctx context.Context, s *runner, e *entry) error {
 	e.Group = allKnow
 	s.redis.freezeDuring(func() { s.awaitNotice(ctx, e) })
 	return nil
 }
 
-func archiveAway(ctx context.Context, s *storm, e *entry) error {
-	e.Group, e.Hits = oneKnow, theArchive
+func archiveOutage(ctx context.Context, s *runner, e *entry) error {
+	e.Group, e.Target = oneKnow, theArchive
 	for _, n := range s.nodes {
 		n.kill()
 	}
@@ -453,14 +459,14 @@ func archiveAway(ctx context.Context, s *storm, e *entry) error {
 
 // awaitNotice lets an outage last until health reports it, or for half a minute. In a long run it lasts
 // at least 15 seconds.
-func (s *storm) awaitNotice(ctx context.Context, e *entry) {
+func (s *runner) awaitNotice(ctx context.Context, e *entry) {
 	if s.long {
 		pause(ctx, 15*time.Second)
 	}
-	_ = until(ctx, 30*time.Second, "health reports the outage", func() bool { // healthIsTrue judges it
+	_ = until(ctx, 30*time.Second, "health reports the outage", func() bool { // healthIsTrue checks it
 		aware := 0
 		for _, w := range s.workers {
-			if s.history.last(w.name, condition, unwell).Ended > e.Began+second {
+			if s.history.last(w.name, condition, unhealthy).Ended > e.Began+second {
 				aware++
 			}
 		}

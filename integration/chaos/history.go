@@ -13,48 +13,48 @@ import (
 	"time"
 )
 
-// The topics of the entries.
+// These constants are the values of entry.What.
 const (
-	assigned     = "job"       // the storm has given a worker its job
-	appended     = "append"    // a writer's call and its reply
-	requested    = "request"   // an atomic append is about to be sent
-	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
-	inspected    = "state"     // the state of an entity was read
-	fromSnapshot = "snapshot"  // an entity continued from a snapshot that another process had stored
-	failed       = "fail"      // the handler of the ordered group has failed
-	handled      = "handle"    // a handler has finished a record
-	followed     = "follow"    // a follower was given a record
-	windowed     = "window"    // a reader was given the records of a window
-	marked       = "watermark" // the archive has the records in (After, ID]; To is what Redis says about ID
-	lost         = "lost"      // an event: records are gone
-	startedAtEnd = "at end"    // an event: a group was created after the record To
-	rewound      = "rewound"   // an event: the groups get the records above After again
-	putBack      = "put back"  // an event: a group was put at its position from the archive
-	recreated    = "recreated" // an event: a member has created its lost group again, behind the record After
-	positioned   = "position"  // the archive says that a group has finished all records up to ID, except for Unfinished
-	paused       = "paused"    // Pause has returned without an error
-	resuming     = "resuming"  // the pause is about to end
-	folded       = "fold"      // an event: this process has archived records
-	trims        = "trim"      // an event: this process has removed Count records up to To from Redis
-	erasing      = "erasing"   // a key is about to be erased
-	erased       = "erased"    // Erase has returned without an error
-	backedUp     = "backup"    // what a backup holds of one stream
-	restored     = "restored"  // Redis is back, and To is the watermark that it remembers
-	stopped      = "stop"      // Stop has returned
-	exited       = "exit"      // a process has ended, for any reason
-	reread       = "reread"    // a reader has made its last reads
-	noted        = "note"      // any other event, or an error that a reader was given
-	condition    = "health"    // a process says how it is
-	faulted      = "fault"     // the storm has broken something, and repaired it
-	started      = "started"   // a process has started its runtime
-	letters      = "letters"   // what the dead stream holds, at the end
-	died         = "died"      // a process has ended by itself
-	stuck        = "stuck"     // nothing happens any more
-	stalled      = "stall"     // the machine did not run a process in time
-	quiet        = "quiet"     // a process appends no more, and knows all replies
-	living       = "living"    // what Redis holds, at the end
-	archived     = "archived"  // what the archive holds, at the end; the range is only in the bucket
-	uploaded     = "uploaded"  // what the bucket holds, at the end
+	assigned      = "job"       // the chaos test has given a worker its job
+	appended      = "append"    // a writer's call and its reply
+	requested     = "request"   // an atomic append is about to be sent
+	accepted      = "accept"    // an idempotent append has returned its id, or that of an earlier one
+	inspected     = "state"     // the state of an entity was read
+	fromSnapshot  = "snapshot"  // an entity continued from a snapshot that another process had stored
+	failed        = "fail"      // the handler of the ordered group has failed
+	handled       = "handle"    // a handler has finished a record
+	followed      = "follow"    // a follower was given a record
+	windowed      = "window"    // a reader was given the records of a window
+	marked        = "watermark" // the archive has the records in (After, ID]; To is what Redis says about ID
+	lost          = "lost"      // an event: records are gone
+	startedAtEnd  = "at end"    // an event: a group was created after the record To
+	rewound       = "rewound"   // an event: the groups get the records above After again
+	groupRestored = "put back"  // an event: a group was put at its position from the archive
+	recreated     = "recreated" // an event: a member has created its lost group again, behind the record After
+	positioned    = "position"  // the archive says that a group has finished all records up to ID, except for Unfinished
+	paused        = "paused"    // Pause has returned without an error
+	resuming      = "resuming"  // the pause is about to end
+	archivedBatch = "fold"      // an event: this process has archived records
+	trims         = "trim"      // an event: this process has removed Count records up to To from Redis
+	erasing       = "erasing"   // a key is about to be erased
+	erased        = "erased"    // Erase has returned without an error
+	backedUp      = "backup"    // what a backup holds of one stream
+	restored      = "restored"  // Redis is back, and To is the watermark that it remembers
+	stopped       = "stop"      // Stop has returned
+	exited        = "exit"      // a process has ended, for any reason
+	reread        = "reread"    // a reader has made its last reads
+	noted         = "note"      // any other event, or an error that a reader was given
+	condition     = "health"    // a process says how it is
+	faulted       = "fault"     // the chaos test has broken something, and repaired it
+	started       = "started"   // a process has started its runtime
+	letters       = "letters"   // what the dead stream holds, at the end
+	died          = "died"      // a process has ended by itself
+	stuck         = "stuck"     // nothing happens any more
+	stalled       = "stall"     // the machine did not run a process in time
+	quiet         = "quiet"     // a process has stopped appending and resolved all outcomes
+	inRedisAtEnd  = "living"    // what Redis holds, at the end
+	archived      = "archived"  // what the archive holds, at the end; the range is only in the bucket
+	uploaded      = "uploaded"  // what the bucket holds, at the end
 )
 
 // The streams beside the main one.
@@ -75,7 +75,8 @@ var archivedStreams = []string{ledgerStream, privateStream, briefStream, keyedSt
 // allStreams are the streams that workers append to.
 var allStreams = append([]string{plainStream}, archivedStreams...)
 
-// The ways to read. The last two return only the first page.
+// These constants are the values of entry.Way, which selects how a window is read. The last two
+// return only the first page.
 const (
 	byRead     = "Read"
 	byReverse  = "reverse"
@@ -86,7 +87,7 @@ const (
 
 var ways = []string{byRead, byReverse, byGet, byFollow, byLongPoll}
 
-// browser is the follower over HTTP. It runs in the storm, so it outlives its server.
+// browser is the follower over HTTP. It runs in the chaos test, so it outlives its server.
 const browser = "browser"
 
 // The groups with a role of their own. Group "a" has none.
@@ -112,8 +113,8 @@ const (
 	declined  = "declined" // by the decision of an entity
 )
 
-// unwell is the reply of a process whose health is not ok.
-const unwell = "unwell"
+// unhealthy is the reply of a process whose health is not ok.
+const unhealthy = "unwell"
 
 // entry is one line of the history: a call and its reply, or something that a
 // process has received. Fields that do not apply are zero.
@@ -126,34 +127,35 @@ type entry struct {
 	What string `json:"what"`
 	// Stream is "" for the main stream.
 	Stream string `json:"stream,omitempty"`
-	// Body is the text that only one record has.
+	// Body is a unique text that identifies a record.
 	Body  string `json:"body,omitempty"`
 	ID    id     `json:"id,omitzero"`
 	Reply string `json:"answer,omitempty"`
 	Group string `json:"group,omitempty"`
-	// After and To are a range of ids, After < id <= To.
+	// After and To are a range of IDs, After < id <= To.
 	After id `json:"after,omitzero"`
 	To    id `json:"to,omitzero"`
-	// Key is the key of a read or of an atomic append. The append has Count records, the idempotency
-	// key Once, and if Guarded the condition that After is the last id.
-	Key      string `json:"key,omitempty"`
-	Count    int    `json:"count,omitempty"`
-	Once     string `json:"once,omitempty"`
-	Guarded  bool   `json:"guarded,omitempty"`
-	Conflict bool   `json:"conflict,omitempty"`
-	// Payload takes the place of Body in the records of an append with Once: its repeats send the same records.
-	// Repeated and Mismatch are replies to such an append.
-	Payload  string `json:"payload,omitempty"`
-	Repeated bool   `json:"repeated,omitempty"`
-	Mismatch bool   `json:"mismatch,omitempty"`
-	// Mishap is how the command to an entity goes wrong on purpose; Count is its amount. Seen is the state
-	// of a read or of a refusal. Gap is true if the call has failed because records of its key are gone.
-	Mishap string  `json:"mishap,omitempty"`
-	Seen   account `json:"seen,omitzero"`
-	Gap    bool    `json:"gap,omitempty"`
+	// Key is the record key of a read or an atomic append. The append has Count records and an
+	// optional IdempotencyKey. If Conditional is set, After is its IfLast.
+	Key            string `json:"key,omitempty"`
+	Count          int    `json:"count,omitempty"`
+	IdempotencyKey string `json:"once,omitempty"`
+	Conditional    bool   `json:"guarded,omitempty"`
+	Conflict       bool   `json:"conflict,omitempty"`
+	// Payload replaces Body in the records of an idempotent append, so that all retries send the
+	// same records. Duplicate and Mismatch describe the result of such an append.
+	Payload   string `json:"payload,omitempty"`
+	Duplicate bool   `json:"repeated,omitempty"`
+	Mismatch  bool   `json:"mismatch,omitempty"`
+	// InjectedFailure is how a command to an entity is made to fail; Count is the command's amount.
+	// Seen is the state that a read or a declined command observed. Gap is true if the call failed
+	// because records of its key are missing.
+	InjectedFailure string  `json:"mishap,omitempty"`
+	Seen            account `json:"seen,omitzero"`
+	Gap             bool    `json:"gap,omitempty"`
 	// Resolved is true if the reply is that of Resolve.
 	Resolved bool `json:"resolved,omitempty"`
-	// Unfinished are the exceptions of a position.
+	// Unfinished lists the records below a position that the group has not finished.
 	Unfinished []id `json:"unfinished,omitempty"`
 	// Uncertain is true if the range was reported as one that may be lost.
 	Uncertain bool `json:"uncertain,omitempty"`
@@ -162,11 +164,11 @@ type entry struct {
 	// Way is how a window was read. Final is true for a read after the last repair.
 	Way   string `json:"way,omitempty"`
 	Final bool   `json:"final,omitempty"`
-	// Altered is that of the record that a handler or follower was given.
+	// Altered is copied from the record that a handler or follower received.
 	Altered string `json:"altered,omitempty"`
 	Job     *job   `json:"job,omitempty"`
-	// Hits is the part that a fault breaks: a worker, theArchive, or "" for Redis.
-	Hits string `json:"hits,omitempty"`
+	// Target is what a fault affects: a worker's name, theArchive, or "" for Redis.
+	Target string `json:"hits,omitempty"`
 	// Since is set if Redis has lost records: the moment to which its data went back.
 	Since int64 `json:"since,omitempty"`
 	// SafeUntil limits a loss of the in-process Redis, which cannot undo a call that had ended by this moment.
@@ -175,7 +177,7 @@ type entry struct {
 	Text      string `json:"text,omitempty"`
 }
 
-// record is a record as the judge sees it.
+// record is a record as the checker sees it.
 type record struct {
 	ID   id     `json:"id"`
 	Body string `json:"body"`
@@ -195,7 +197,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, cmp.Or(e.Payload, e.Once), e.Body, e.Mishap, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, cmp.Or(e.Payload, e.IdempotencyKey), e.Body, e.InjectedFailure, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}
@@ -307,7 +309,7 @@ func (h *history) find(fits func(entry) bool) entry {
 	return entry{}
 }
 
-// owner is the process of an incarnation.
+// owner returns the process name of an incarnation, such as "writer" for "writer.3".
 func owner(by string) string {
 	name, _, _ := strings.Cut(by, ".")
 	return name

@@ -1,17 +1,19 @@
-// Command storm is the judge of the whole system. It runs evtlog as separate processes,
-// breaks them and what they stand on while they work, writes down every call and its
-// reply, and compares them with what the log holds in the end.
+// Command chaos tests evtlog's guarantees under faults. It runs evtlog in several worker processes,
+// injects faults into them, Redis, the network and the archive, and records every call and its
+// result in a history. At the end, a checker compares the history with the contents of the log.
 //
-//	go run ./integration/chaos --for 2m --seeds 20    a long run
-//	go run ./integration/chaos --for 2m --seed 7      one seed again
+//	go run ./integration/chaos --for 2m --seeds 20      a long run
+//	go run ./integration/chaos --for 2m --seed 7        one seed again
 //	go run ./integration/chaos --in-process             on a data directory with the in-process Redis
-//	go run ./integration/chaos --plant ack-first      a deliberate fault, which it has to find
+//	go run ./integration/chaos --seeded-bug ack-first   with a deliberate bug that the checker must find
 //
-// To read it: faults.go is the list of what it breaks, rules.go the list of what has to
-// hold (losses.go has the rules about lost records, and timeline.go what can excuse
-// something), and adapter.go all calls of evtlog.
-// storm.go runs one seed; worker.go is the program that uses evtlog. Files that begin with
-// the same word continue them for keys, groups, the bucket and erasure.
+// Start with runner.go, which runs one seed. faults.go lists the faults, rules.go lists the
+// guarantees, and timeline.go decides when a fault allows an exception. worker.go is the workload,
+// and adapter.go contains its calls to evtlog. Files with the same prefix extend these for keys,
+// groups, entities, the bucket and erasure.
+//
+// An incarnation is one run of a process, such as "writer.3" for the third start of the writer.
+// Times and durations of type int64 are in microseconds.
 package main
 
 import (
@@ -30,17 +32,17 @@ import (
 	"time"
 )
 
-// options are what the command line says.
+// options holds the command-line flags.
 type options struct {
 	duration    time.Duration
 	seeds, seed uint64
 	allFaults   bool
-	// standIn selects the directory plans.
-	standIn bool
+	// inProcess selects the directory plans.
+	inProcess bool
 	// keep is a directory that gets the logs of each seed. Without it, only those with a violation stay.
 	keep            string
 	parallel        int
-	plant, fault    string
+	bugs, fault     string
 	output          string
 	progress, print io.Writer
 }
@@ -61,17 +63,17 @@ func main() {
 	flag.Uint64Var(&o.seeds, "seeds", 1, "how many seeds")
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed")
 	flag.BoolVar(&o.allFaults, "all-faults", false, "deal every kind of fault among the seeds; each runs until it has caused its share")
-	flag.BoolVar(&o.standIn, "in-process", standInIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=in-process makes it the default")
+	flag.BoolVar(&o.inProcess, "in-process", inProcessIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=in-process makes it the default")
 	flag.StringVar(&o.keep, "keep", "", "keep the logs and the history of each seed in this directory")
-	again := flag.String("judge", "", "run nothing, and judge the history in this directory of logs")
+	again := flag.String("check", "", "run nothing, and check the history in this directory of logs")
 	flag.IntVar(&o.parallel, "parallel", 2, "how many seeds at a time")
-	flag.StringVar(&o.plant, "plant", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(plantNames(), ", "))
+	flag.StringVar(&o.bugs, "seeded-bug", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(bugNames(), ", "))
 	flag.StringVar(&o.fault, "fault", "", "cause only the faults whose names contain one of these texts, separated by commas")
 	flag.StringVar(&o.output, "o", "text", "text, or json: one object at the end")
 	flag.Parse()
 	if *again != "" {
-		if err := judgeAgain(os.Stdout, *again); err != nil {
-			fmt.Fprintln(os.Stderr, "storm:", err)
+		if err := checkSavedHistory(os.Stdout, *again); err != nil {
+			fmt.Fprintln(os.Stderr, "chaos:", err)
 			os.Exit(1)
 		}
 		return
@@ -83,33 +85,34 @@ func main() {
 	defer stop()
 	sum, err := o.run(ctx)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "storm:", err)
+		fmt.Fprintln(os.Stderr, "chaos:", err)
 	}
 	if o.output == "json" {
 		_ = json.NewEncoder(os.Stdout).Encode(sum)
 	}
-	if err != nil || sum.Violations > 0 {
+	passed := err == nil && sum.Violations == 0
+	if !passed {
 		stop()
 		os.Exit(1) //nolint:gocritic // everything was stopped above
 	}
 }
 
 // run runs all seeds, some at a time.
-func (o options) run(ctx context.Context) (figures, error) {
-	sum := figures{Coverage: coverage{}, Broken: map[string]int{}, Kinds: map[string]int{}}
+func (o options) run(ctx context.Context) (totals, error) {
+	sum := totals{Coverage: coverage{}, Broken: map[string]int{}, Kinds: map[string]int{}}
 	inSource := false
-	for name := range strings.SplitSeq(o.plant, ",") {
-		if name != "" && !slices.Contains(plantNames(), name) {
-			return sum, fmt.Errorf("--plant %s is unknown; use one of %s", name, strings.Join(plantNames(), ", "))
+	for name := range strings.SplitSeq(o.bugs, ",") {
+		if name != "" && !slices.Contains(bugNames(), name) {
+			return sum, fmt.Errorf("--seeded-bug %s is unknown; use one of %s", name, strings.Join(bugNames(), ", "))
 		}
-		inSource = inSource || sourcePlants[name].file != ""
+		inSource = inSource || sourceBugs[name].file != ""
 	}
 	bin, err := os.MkdirTemp("", "evtlog-chaos-bin-")
 	if err != nil {
 		return sum, err
 	}
 	defer os.RemoveAll(bin)
-	built, err := build(ctx, bin, o.standIn, inSource)
+	built, err := build(ctx, bin, o.inProcess, inSource)
 	if err != nil {
 		return sum, err
 	}
@@ -131,7 +134,7 @@ func (o options) run(ctx context.Context) (figures, error) {
 				err = fmt.Errorf("seed %d: %w; logs in %s", seed, seedErr, dir)
 				return
 			}
-			sum.add(v.figures)
+			sum.add(v.totals)
 			if o.output != "json" || len(v.violations) > 0 {
 				o.report(seed, v, dir)
 			}
@@ -141,13 +144,13 @@ func (o options) run(ctx context.Context) (figures, error) {
 	return sum, err
 }
 
-// runSeed keeps the logs if something is wrong.
+// runSeed runs one seed in a new directory, which it keeps after an error or a violation.
 func (o options) runSeed(ctx context.Context, seed uint64, built programs) (v verdict, dir string, err error) {
 	dir, err = os.MkdirTemp(o.keep, fmt.Sprintf("evtlog-chaos-%d-", seed))
 	if err != nil {
 		return v, dir, err
 	}
-	s, err := newStorm(seed, dir, built, o)
+	s, err := newRunner(seed, dir, built, o)
 	if err != nil {
 		return v, dir, err
 	}
@@ -158,13 +161,13 @@ func (o options) runSeed(ctx context.Context, seed uint64, built programs) (v ve
 	return v, dir, err
 }
 
-// judgeAgain applies the rules to the history of an earlier run.
-func judgeAgain(out io.Writer, dir string) error {
+// checkSavedHistory applies the rules to the history of an earlier run.
+func checkSavedHistory(out io.Writer, dir string) error {
 	h, err := readHistory(dir)
 	if err != nil {
 		return err
 	}
-	v := judge(h)
+	v := checkHistory(h)
 	v.print(out, dir)
 	if v.Violations > 0 {
 		return fmt.Errorf("the history in %s has %d violations", dir, v.Violations)
@@ -172,7 +175,7 @@ func judgeAgain(out io.Writer, dir string) error {
 	return nil
 }
 
-// report prints the verdict on a seed, and the command that repeats a violation.
+// report prints the result of a seed and, after a violation, the command that runs the seed again.
 func (o options) report(seed uint64, v verdict, dir string) {
 	out := o.print
 	if o.output == "json" {
@@ -187,11 +190,11 @@ func (o options) report(seed uint64, v verdict, dir string) {
 	if o.allFaults { // the share of a seed depends on the others
 		again = fmt.Sprintf("go run ./integration/chaos --for %s --seed %d --seeds %d --all-faults", o.duration, o.seed, o.seeds)
 	}
-	if o.standIn {
+	if o.inProcess {
 		again += " --in-process"
 	}
-	if o.plant != "" {
-		again += " --plant " + o.plant
+	if o.bugs != "" {
+		again += " --seeded-bug " + o.bugs
 	}
 	if o.fault != "" {
 		again += fmt.Sprintf(" --fault %q", o.fault)
@@ -199,7 +202,7 @@ func (o options) report(seed uint64, v verdict, dir string) {
 	fmt.Fprintf(out, "  again: %s\n  logs:  %s\n", again, dir)
 }
 
-// print prints the figures, and what shows the first violation of each rule.
+// print prints the totals, the first violation of each rule, and an excerpt from the history.
 func (v verdict) print(out io.Writer, title string) {
 	fmt.Fprintf(out, "%s: %d faults, %d acknowledged, %d repeats, longest pause %d ms, %d violations\n  %s\n",
 		title, v.Faults, v.Acknowledged, v.Repeats, v.LongestPause, v.Violations, v.Coverage)
@@ -212,13 +215,13 @@ func (v verdict) print(out io.Writer, title string) {
 		}
 	}
 	fmt.Fprintln(out, "  history of the first:")
-	for _, e := range v.story {
+	for _, e := range v.excerpt {
 		fmt.Fprintf(out, "    %s\n", e)
 	}
 }
 
 // progressLine redraws one line until the function it returns is called.
-func (o options) progressLine(mu *sync.Mutex, sum *figures, seeds uint64) (stop func()) {
+func (o options) progressLine(mu *sync.Mutex, sum *totals, seeds uint64) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	began := time.Now()
 	var done sync.WaitGroup

@@ -22,11 +22,12 @@ import (
 
 // process is a part of the system that can be killed, paused and started again.
 type process struct {
-	storm *storm
-	name  string
+	runner *runner
+	name   string
 	// command makes the next incarnation; n counts from 1.
 	command func(n int) *exec.Cmd
-	// lines takes what it writes to standard output; nil sends it to the log.
+	// lines reads the standard output of the process. If it is nil, the output goes to the log
+	// file.
 	lines func(io.Reader)
 	// repair is called if the process has ended by itself. It reports whether that was expected, so
 	// that the process is started again. It may be nil. mu protects it.
@@ -50,7 +51,7 @@ func (p *process) startLocked() error {
 	p.n++
 	cmd := p.command(p.n)
 	cmd.SysProcAttr = devredis.DiesWithParent()
-	log, err := os.OpenFile(filepath.Join(p.storm.dir, p.name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(filepath.Join(p.runner.dir, p.name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -77,14 +78,14 @@ func (p *process) startLocked() error {
 	return nil
 }
 
-// wait takes the output up to its end before the process counts as ended.
+// wait reads all output of the process and then records its exit.
 func (p *process) wait(cmd *exec.Cmd, output io.Reader, ended chan struct{}) {
 	defer close(ended)
 	if output != nil {
 		p.lines(output)
 	}
 	err := cmd.Wait()
-	p.storm.history.add(entry{Ended: now(), By: p.incarnation(), What: exited})
+	p.runner.history.add(entry{Ended: now(), By: p.incarnation(), What: exited})
 	p.mu.Lock()
 	defer p.mu.Unlock() // a kill must find either the old process or the new one
 	if p.killed {
@@ -96,17 +97,17 @@ func (p *process) wait(cmd *exec.Cmd, output io.Reader, ended chan struct{}) {
 			return
 		}
 	}
-	_ = p.storm.broken(p.name, died, err)
+	_ = p.runner.abort(p.name, died, err)
 }
 
-// incarnation is its name in the history at present.
+// incarnation returns the name of the current run of the process, such as "writer.3".
 func (p *process) incarnation() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return fmt.Sprintf("%s.%d", p.name, p.n)
 }
 
-// kill ends it at once and waits until it has ended.
+// kill sends SIGKILL and waits for the process to exit.
 func (p *process) kill() {
 	p.mu.Lock()
 	cmd, ended := p.cmd, p.ended
@@ -135,7 +136,7 @@ func (p *process) stop(ctx context.Context) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return p.storm.broken(p.name, stuck, errors.New("waited a minute in vain until it stops"))
+		return p.runner.abort(p.name, stuck, errors.New("waited a minute in vain until it stops"))
 	}
 }
 
@@ -180,7 +181,7 @@ var persistence = map[string][]string{
 }
 
 // newRedis starts a redis-server and waits until it replies.
-func (s *storm) newRedis(ctx context.Context, name string) (*redisServer, error) {
+func (s *runner) newRedis(ctx context.Context, name string) (*redisServer, error) {
 	addr, err := freeport.Address()
 	if err != nil {
 		return nil, err
@@ -232,7 +233,7 @@ type node struct {
 }
 
 // startNodes starts the archive's three nodes.
-func (s *storm) startNodes() (err error) {
+func (s *runner) startNodes() (err error) {
 	if err := s.smallDisk(filepath.Join(s.dir, "node-a")); err != nil {
 		return err
 	}
@@ -273,7 +274,7 @@ type member struct {
 
 // startWorker starts a worker. If it is started again, it follows the log from the last
 // record that it had received.
-func (s *storm) startWorker(j job) error {
+func (s *runner) startWorker(j job) error {
 	proxy, err := faultproxy.Listen(s.redis.addr)
 	if err != nil {
 		return err
@@ -299,7 +300,7 @@ func (s *storm) startWorker(j job) error {
 		j.After = s.history.last(name, followed, "").ID
 		text, _ := json.Marshal(j)
 		cmd := exec.Command(s.worker)
-		cmd.Env = append(os.Environ(), workerEnv+"="+string(text), plantEnv+"="+s.plant, "GOMAXPROCS=2")
+		cmd.Env = append(os.Environ(), workerEnv+"="+string(text), bugsEnv+"="+s.bugs, "GOMAXPROCS=2")
 		if j.Dir != "" {
 			cmd.Env = append(cmd.Env, inspectEnv+"="+s.redis.addr, fmt.Sprint(lowMemoryEnv, "=", s.lowMemory))
 		}
@@ -310,7 +311,7 @@ func (s *storm) startWorker(j job) error {
 	return m.start()
 }
 
-// until calls f again and again until it returns true, for at most limit.
+// until polls f until it returns true or limit has passed.
 func until(ctx context.Context, limit time.Duration, what string, f func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

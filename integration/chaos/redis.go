@@ -37,12 +37,12 @@ func publishedMark(ctx context.Context, url, stream string) (at id, err error) {
 	return parseID(text)
 }
 
-// liveRecords returns the records in Redis that have ids from the given entry id on.
+// liveRecords returns the records in Redis that have IDs from the given entry ID on.
 func liveRecords(ctx context.Context, url, from string) ([]record, error) {
 	return entries(ctx, url, "XRANGE", streamKey, from, "+")
 }
 
-// ends returns the ids of the oldest and the newest record in Redis, zero if the stream is
+// ends returns the IDs of the oldest and the newest record in Redis, zero if the stream is
 // empty.
 func ends(ctx context.Context, url string) (first, last id, err error) {
 	oldest, err := entries(ctx, url, "XRANGE", streamKey, "-", "+", "COUNT", 1)

@@ -8,62 +8,62 @@ import (
 	"strings"
 )
 
-// rule finds what breaks one promise.
+// rule checks one guarantee.
 type rule struct {
 	name string
-	// broken returns what breaks the rule, the first violation first.
+	// broken returns the violations of the rule, earliest first.
 	broken check
-	// early is true if the rule can be applied before it is known what the log holds.
+	// early is true if the rule does not need the final content of the log.
 	early bool
 }
 
-// Rules, and one violation, that are named elsewhere.
+// These are the names of the rules that other files refer to.
 const (
-	present        = "an acknowledged record is in the log, where the reply said"
-	single         = "no record is in the log twice"
-	everyLoss      = "the process that appended a lost record reports it"
-	trueLosses     = "a report of a loss is true, and has a cause"
-	evidence       = "the history has what the other rules need"
-	sameFields     = "a record has the fields that were appended, and a reader sees no reserved one"
-	knownOutcome   = "with the archive, each append gets an outcome"
-	workingReads   = "a read fails only near a fault"
-	cleanStop      = "a stop succeeds, and archives what the process has appended"
-	boundedRedis   = "retention bounds what Redis holds"
-	noneErased     = "no read returns an erased record"
-	exactKept      = "an erasure leaves the records of other keys"
-	cleanBackup    = "a backup has no bytes of an erased record"
-	wholeBackup    = "a backup has the archived records, and no half of an atomic append"
-	everyGroup     = "every record reaches every group"
-	fewRepeats     = "records are repeated only near a fault"
-	keptPositions  = "after a loss, a group does not get again what it had finished"
-	truePositions  = "the archive has the position of each group"
-	keptPause      = "a paused group gets nothing until it is resumed"
-	keptCommits    = "an append that is acknowledged with Commit is in the archive"
-	trueRepeats    = "an append says whether it is a repeat"
-	samePayload    = "a repeat with other records is rejected, and no other append is"
-	everyFollower  = "a follower gets every record once, in order"
-	wholeWindows   = "a window holds all its records"
-	everyLetter    = "a record that a handler rejects is a dead letter, and no other is"
-	withoutArchive = "without an archive, a record is handled or reported"
-	trueHealth     = "health tells the truth within ten seconds"
-	wholeBatches   = "an atomic append is in the log whole, or not at all"
-	noForks        = "an append with IfLast follows that record in its key"
-	oneID          = "appends with one idempotency key have one id"
-	keyOrder       = "an ordered group handles the records of each key in order"
-	nothingAdded   = "a reader gets only records that were appended, and that it asked for"
-	exactBucket    = "the bucket has each record once"
-	exactRest      = "records that have not expired are read exactly"
-	handledRest    = "a record reaches its group unless it expires"
-	soundPostings  = "an entity decides on the events before it, and keeps its invariant"
-	trueReplies    = "a command has written its event if it says so, and only then"
-	oneRequest     = "the commands with one request id write once, and the others say so"
-	currentStates  = "a state and a refusal rest on the newest events, and on no erased one"
-	workingCalls   = "a call of an entity fails only by its own panic, or near a fault"
-	keptDelay      = "a delayed group gets each record, none early, and none that was erased while it waited"
-	noneOverdue    = "expired records leave Redis, archive and bucket"
+	present         = "an acknowledged record is in the log, where the reply said"
+	single          = "no record is in the log twice"
+	everyLoss       = "the process that appended a lost record reports it"
+	trueLosses      = "a report of a loss is true, and has a cause"
+	evidence        = "the history has what the other rules need"
+	sameFields      = "a record has the fields that were appended, and a reader sees no reserved one"
+	knownOutcome    = "with the archive, each append gets an outcome"
+	workingReads    = "a read fails only near a fault"
+	cleanStop       = "a stop succeeds, and archives what the process has appended"
+	boundedRedis    = "retention bounds what Redis holds"
+	noneErased      = "no read returns an erased record"
+	exactKept       = "an erasure leaves the records of other keys"
+	cleanBackup     = "a backup has no bytes of an erased record"
+	wholeBackup     = "a backup has the archived records, and no half of an atomic append"
+	everyGroup      = "every record reaches every group"
+	fewRedeliveries = "records are repeated only near a fault"
+	keptPositions   = "after a loss, a group does not get again what it had finished"
+	truePositions   = "the archive has the position of each group"
+	keptPause       = "a paused group gets nothing until it is resumed"
+	keptCommits     = "an append that is acknowledged with Commit is in the archive"
+	trueDuplicates  = "an append says whether it is a repeat"
+	samePayload     = "a repeat with other records is rejected, and no other append is"
+	everyFollower   = "a follower gets every record once, in order"
+	wholeWindows    = "a window holds all its records"
+	everyLetter     = "a record that a handler rejects is a dead letter, and no other is"
+	withoutArchive  = "without an archive, a record is handled or reported"
+	trueHealth      = "health tells the truth within ten seconds"
+	wholeBatches    = "an atomic append is in the log whole, or not at all"
+	noForks         = "an append with IfLast follows that record in its key"
+	oneID           = "appends with one idempotency key have one id"
+	keyOrder        = "an ordered group handles the records of each key in order"
+	nothingAdded    = "a reader gets only records that were appended, and that it asked for"
+	exactBucket     = "the bucket has each record once"
+	exactRest       = "records that have not expired are read exactly"
+	handledRest     = "a record reaches its group unless it expires"
+	soundPostings   = "an entity decides on the events before it, and keeps its invariant"
+	trueReplies     = "a command has written its event if it says so, and only then"
+	oneRequest      = "the commands with one request id write once, and the others say so"
+	currentStates   = "a state and a refusal rest on the newest events, and on no erased one"
+	workingCalls    = "a call of an entity fails only by its own panic, or near a fault"
+	keptDelay       = "a delayed group gets each record, none early, and none that was erased while it waited"
+	noneOverdue     = "expired records leave Redis, archive and bucket"
 )
 
-// rules are the promises of evtlog that the storm checks.
+// rules are the promises of evtlog that the chaos test checks.
 var rules = []rule{
 	{"no process ends or hangs because of a fault", alive, true},
 	{evidence, evidenceIsThere, false},
@@ -79,7 +79,7 @@ var rules = []rule{
 	{everyGroup, both(groupsGetAll), false},
 	{everyLetter, both(lettersAreKept), false},
 	{withoutArchive, on(plainIsHandled, plainStream), false},
-	{fewRepeats, on(repeatsHaveCauses, allStreams...), false},
+	{fewRedeliveries, on(redeliveriesHaveCauses, allStreams...), false},
 	{keptPositions, on(finishedStaysFinished, archivedStreams...), false},
 	{truePositions, both(positionsAreTrue), false},
 	{keptPause, keyed(pauseHolds), false},
@@ -92,8 +92,8 @@ var rules = []rule{
 	{trueHealth, healthIsTrue, false},
 	{wholeBatches, keyed(batchesAreWhole), false},
 	{noForks, keyed(conditionsHold), false},
-	{oneID, keyed(repeatsWriteNothing), false},
-	{trueRepeats, keyed(repeatsSaySo), false},
+	{oneID, keyed(duplicatesWriteNothing), false},
+	{trueDuplicates, keyed(duplicatesAreReported), false},
 	{samePayload, keyed(mismatchesAreRejected), false},
 	{keyOrder, keyed(keysAreInOrder), false},
 	{nothingAdded, on(readsAddNothing, archivedStreams...), false},
@@ -113,10 +113,10 @@ var rules = []rule{
 	{keptDelay, accounts(delayHolds), false},
 }
 
-// A check judges the main stream.
+// A check returns the violations in the facts of one stream, by default the main stream.
 type check = func(*facts) []violation
 
-// on turns a check to some streams.
+// on applies a check to each of the given streams.
 func on(c check, streams ...string) check {
 	return func(f *facts) (found []violation) {
 		for _, stream := range streams {
@@ -135,7 +135,8 @@ func (f *facts) of(stream string) *facts {
 	return map[string]*facts{"": f, plainStream: f.plain, keyedStream: f.keyed, briefStream: f.brief, privateStream: f.private, ledgerStream: f.ledger}[stream]
 }
 
-// evidenceIsThere asks for the entries without which another rule would pass because it has nothing to judge.
+// evidenceIsThere checks that the history contains the entries that the other rules examine, so
+// that no rule passes vacuously.
 func evidenceIsThere(f *facts) (found []violation) {
 	need := func(stream, what, text string, fits func(entry) bool) {
 		if !slices.ContainsFunc(f.of(stream).own, func(e *entry) bool { return e.What == what && fits(*e) }) {
@@ -146,12 +147,12 @@ func evidenceIsThere(f *facts) (found []violation) {
 	succeeded := func(e entry) bool { return e.Reply == ok }
 	if !f.onDirectory { // every stream of a data directory has an archive
 		need(plainStream, appended, "that succeeded", succeeded)
-		need(plainStream, living, "", anyOne)
+		need(plainStream, inRedisAtEnd, "", anyOne)
 		need(plainStream, handled, "", anyOne)
 	}
 	for _, stream := range archivedStreams {
 		need(stream, appended, "that succeeded", succeeded)
-		need(stream, living, "", anyOne)
+		need(stream, inRedisAtEnd, "", anyOne)
 		need(stream, marked, "", anyOne)
 		need(stream, archived, "that succeeded", succeeded)
 		need(stream, uploaded, "that succeeded", succeeded)
@@ -171,7 +172,7 @@ func evidenceIsThere(f *facts) (found []violation) {
 	need(ledgerStream, inspected, "that succeeded, after the last repair", func(e entry) bool { return e.Final && e.Reply == ok })
 	need(keyedStream, paused, "", anyOne)
 	need(keyedStream, resuming, "", anyOne)
-	need(keyedStream, accepted, "of a repeat", func(e entry) bool { return e.Repeated })
+	need(keyedStream, accepted, "of a repeat", func(e entry) bool { return e.Duplicate })
 	need(briefStream, appended, "with Commit", f.brief.committed)
 	for _, stream := range archivedStreams {
 		for _, group := range groupsOf[stream] {
@@ -191,7 +192,7 @@ func evidenceIsThere(f *facts) (found []violation) {
 	return found
 }
 
-// alive finds the processes that have ended or hang. The storm itself has recorded them.
+// alive finds the processes that have ended or hang. The chaos test itself has recorded them.
 func alive(f *facts) (found []violation) {
 	for _, e := range f.entries {
 		if e.What == died || e.What == stuck {
@@ -203,11 +204,11 @@ func alive(f *facts) (found []violation) {
 
 func acknowledgedIsThere(f *facts) (found []violation) {
 	for _, e := range f.replies {
-		if e.Reply != ok || f.in[e.ID] == e.Body {
+		if e.Reply != ok || f.bodyByID[e.ID] == e.Body {
 			continue
 		}
-		if !f.mayBeLost(e) || f.in[e.ID] != "" {
-			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it was acknowledged, and there is %q", f.in[e.ID])})
+		if !f.mayBeLost(e) || f.bodyByID[e.ID] != "" {
+			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it was acknowledged, and there is %q", f.bodyByID[e.ID])})
 		}
 	}
 	return found
@@ -226,8 +227,9 @@ func (f *facts) hasCommit(by string) bool {
 	return f.jobs[owner(by)].commits(f.stream)
 }
 
-// commitsAreKept asks that no fault takes a record that was acknowledged with Commit, and that each later look at the
-// archive finds it. So the rule needs no fault at the right moment.
+// commitsAreKept checks that a record acknowledged with Commit is never lost, and that the next
+// observed watermark covers it. The second check finds an early acknowledgement even if no fault
+// exposes it.
 func commitsAreKept(f *facts) (found []violation) {
 	marks := slices.SortedFunc(slices.Values(f.marks), func(a, b entry) int { return cmp.Compare(a.Began, b.Began) })
 	for _, e := range f.all(appended, accepted) {
@@ -237,7 +239,7 @@ func commitsAreKept(f *facts) (found []violation) {
 		v := violation{id: e.ID, body: e.Body, at: e.Ended}
 		next := sort.Search(len(marks), func(i int) bool { return e.Ended < marks[i].Began })
 		switch {
-		case f.in[e.ID] == "" && f.expired.Less(e.ID):
+		case f.bodyByID[e.ID] == "" && f.expired.Less(e.ID):
 			v.text = "it was acknowledged, and is gone"
 		case next < len(marks) && marks[next].ID.Less(e.ID):
 			v.text = "it was acknowledged, and then the archive had not reached it: " + marks[next].String()
@@ -251,14 +253,14 @@ func commitsAreKept(f *facts) (found []violation) {
 
 func rejectedIsNot(f *facts) (found []violation) {
 	for _, e := range f.replies {
-		if places := f.at[e.Body]; e.Reply == rejected && len(places) > 0 {
+		if places := f.idsByBody[e.Body]; e.Reply == rejected && len(places) > 0 {
 			found = append(found, violation{id: places[0], body: e.Body, at: e.Ended, text: "it was rejected, and is there"})
 		}
 	}
 	return found
 }
 
-// outcomesAreKnown asks that no append of a process with the archive is uncertain after the last repair.
+// outcomesAreKnown checks that no append of a process with the archive is uncertain after the last repair.
 func outcomesAreKnown(f *facts) (found []violation) {
 	for _, e := range f.replies {
 		if _, ended := f.exits[e.By]; e.Reply == uncertain && f.hasArchive(e.By) && !ended {
@@ -283,13 +285,14 @@ func fieldsAreKept(f *facts) (found []violation) {
 	return found
 }
 
-// onlyOnce leaves the records of idempotent appends to repeatsWriteNothing.
+// onlyOnce checks that no record is stored twice. Idempotent appends are checked by
+// duplicatesWriteNothing.
 func onlyOnce(f *facts) (found []violation) {
 	for _, r := range f.log {
 		if f.isIdempotent(r) {
 			continue
 		}
-		if places := f.at[r.Body]; len(places) > 1 && slices.Max(snowflakes(places)) == r.ID.Snowflake() {
+		if places := f.idsByBody[r.Body]; len(places) > 1 && slices.Max(snowflakes(places)) == r.ID.Snowflake() {
 			found = append(found, violation{id: r.ID, body: r.Body, at: r.ID.UnixMilli() * 1000, text: fmt.Sprintf("it is there %d times", len(places))})
 		}
 	}
@@ -305,9 +308,9 @@ func snowflakes(ids []id) []uint64 {
 }
 
 // inOrder holds for any two callers: an append that began after another one got a reply
-// has a higher id. Records that Redis has lost do not count.
+// has a higher ID. Records that Redis has lost do not count.
 func inOrder(f *facts) (found []violation) {
-	there := slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return e.Reply != ok || f.in[e.ID] == "" })
+	there := slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return e.Reply != ok || f.bodyByID[e.ID] == "" })
 	begun := slices.SortedFunc(slices.Values(there), func(a, b entry) int { return int(a.Began - b.Began) })
 	var highest entry
 	next := 0
@@ -339,11 +342,11 @@ func (f *facts) followerWasSetBack(before, after entry) bool {
 	})
 }
 
-// followersGetAll asks that each worker that follows, and the browser, gets the whole log in order.
+// followersGetAll checks that each worker that follows, and the browser, gets the whole log in order.
 func followersGetAll(f *facts) (found []violation) {
 	last := map[string]entry{}
 	for _, e := range f.all(followed) {
-		if f.in[e.ID] != e.Body {
+		if f.bodyByID[e.ID] != e.Body {
 			continue // a record that was lost later has no place in the order
 		}
 		who := owner(e.By)
@@ -355,9 +358,9 @@ func followersGetAll(f *facts) (found []violation) {
 	for _, who := range append(f.workers(func(j job) bool { return j.Read }), browser) {
 		var next entry // when it got the next record of the log
 		for _, r := range slices.Backward(f.log) {
-			if given := f.given[who][r.ID]; len(given) > 0 && given[0].Body == r.Body {
+			if given := f.deliveries[who][r.ID]; len(given) > 0 && given[0].Body == r.Body {
 				next = given[0]
-			} else if f.hasCommit(who) || !f.onItsWay(r, next) || f.archivedBefore(r.ID, next.Ended-second) {
+			} else if f.hasCommit(who) || !f.lostWhileArchiving(r, next) || f.archivedBefore(r.ID, next.Ended-second) {
 				found = append(found, violation{id: r.ID, body: r.Body, at: cmp.Or(next.Ended, f.end()), text: who + " follows, and was not given it"})
 			}
 		}
@@ -368,7 +371,7 @@ func followersGetAll(f *facts) (found []violation) {
 // asksFor reports whether a record belongs into a read.
 func (e entry) asksFor(at id, key string) bool { return e.holds(at) && (e.Key == "" || e.Key == key) }
 
-// readsAddNothing asks that a read returns only what it asks for. Each record that a process was given
+// readsAddNothing checks that a read returns only what it asks for. Each record that a process was given
 // has an append, and is in the log unless a fault may have taken it.
 func readsAddNothing(f *facts) (found []violation) {
 	removes := f.stream == briefStream || f.stream == privateStream || f.stream == ledgerStream
@@ -384,9 +387,9 @@ func readsAddNothing(f *facts) (found []violation) {
 				v.text = fmt.Sprintf("it has the key %q, and does not belong into: %s", r.Key, e)
 			case !known:
 				v.text = "no process has appended it: " + e.String()
-			case !removes && f.in[r.ID] != r.Body && f.hasCommit(e.By):
+			case !removes && f.bodyByID[r.ID] != r.Body && f.hasCommit(e.By):
 				v.text = "a process with Commit has exposed it, and the log does not have it: " + e.String()
-			case !removes && f.in[r.ID] != r.Body && !f.mayBeLost(call):
+			case !removes && f.bodyByID[r.ID] != r.Body && !f.mayBeLost(call):
 				v.text = "the log does not have it, and no fault explains that: " + e.String()
 			default:
 				continue
@@ -397,8 +400,8 @@ func readsAddNothing(f *facts) (found []violation) {
 	return found
 }
 
-// readsSucceed asks for a trouble near each read that has failed, or else that the process reports bad health.
-// Expiry may overtake a read, which then names the gap.
+// readsSucceed checks that a read fails only near a disruption, while its process reports bad
+// health, or because its records expired during the read.
 func readsSucceed(f *facts) (found []violation) {
 	for _, e := range f.all(windowed) {
 		if e.Reply == ok || f.stream == briefStream && !e.ID.IsZero() && expiredAt(e.ID, e.Ended) {
@@ -407,7 +410,7 @@ func readsSucceed(f *facts) (found []violation) {
 		if f.startsAtLostRecord(e) {
 			continue
 		}
-		if !f.troubled(e.By, e.Began, e.Ended) && f.calm(e.By, e.Began, e.Ended) == e.Ended-e.Began {
+		if !f.wasDisrupted(e.By, e.Began, e.Ended) && f.undisturbedTime(e.By, e.Began, e.Ended) == e.Ended-e.Began {
 			found = append(found, violation{at: e.Ended, text: e.String()})
 		}
 	}
@@ -421,29 +424,29 @@ func (f *facts) startsAtLostRecord(read entry) bool {
 	if !found || !strings.Contains(read.Text, "beyond the end") {
 		return false
 	}
-	isLostStart := func(e entry) bool { return e.ID == read.After.Next() && f.mayTake(loss, e) }
+	isLostStart := func(e entry) bool { return e.ID == read.After.Next() && f.mayLose(loss, e) }
 	extendsLog := func(e entry) bool { return e.Reply == ok && loss.Ended < e.Began && e.Ended < read.Began }
 	appends := f.all(appended)
 	return slices.ContainsFunc(appends, isLostStart) && !slices.ContainsFunc(appends, extendsLog)
 }
 
-// mostLive returns how many records of a stream Redis may hold at rest. Retention trims whole blocks of 100.
-func mostLive(archiver job, stream string) int { return int(archiver.keep(stream)) + 200 }
+// maxInRedis returns how many records of a stream Redis may hold at rest. Retention trims whole blocks of 100.
+func maxInRedis(archiver job, stream string) int { return int(archiver.keep(stream)) + 200 }
 
 func redisIsBounded(f *facts) (found []violation) {
 	var trimmer job
 	for _, name := range f.workers(func(j job) bool { return j.Keep > 0 }) {
 		trimmer = f.jobs[name] // all have the same retention
 	}
-	for _, e := range f.all(living) {
-		if most := mostLive(trimmer, f.stream); len(e.Records) > most {
+	for _, e := range f.all(inRedisAtEnd) {
+		if most := maxInRedis(trimmer, f.stream); len(e.Records) > most {
 			found = append(found, violation{at: e.Ended, text: fmt.Sprintf("Redis has %d records of %s, and at most %d are due", len(e.Records), nameOf(f.stream), most)})
 		}
 	}
 	return found
 }
 
-// stopsAreClean asks that Stop succeeds unless another trouble is near. After that, the archive has each record
+// stopsAreClean checks that Stop succeeds unless another disruption is near. After that, the archive has each record
 // that the process has appended. On a data directory, a failed Stop can lose records, so Stop must always succeed.
 func stopsAreClean(f *facts) (found []violation) {
 	stops := f.all(stopped)
@@ -459,7 +462,7 @@ func stopsAreClean(f *facts) (found []violation) {
 		stop := stops[i]
 		if stop.Reply == ok {
 			found = append(found, on(func(f *facts) []violation { return f.leftBehind(stop) }, archivedStreams...)(f)...)
-		} else if f.onDirectory || !slices.ContainsFunc(f.troubles, func(d trouble) bool {
+		} else if f.onDirectory || !slices.ContainsFunc(f.disruptions, func(d disruption) bool {
 			return d.from != fault.Began && d.from < stop.Ended && stop.Began < d.to+2*afterEffects
 		}) {
 			found = append(found, violation{at: stop.Ended, text: stop.String()})
@@ -475,14 +478,14 @@ func (f *facts) leftBehind(stop entry) (found []violation) {
 		return nil // it has no archive
 	}
 	for _, e := range f.replies {
-		if e.By == stop.By && e.Reply == ok && f.marks[i].ID.Less(e.ID) && f.in[e.ID] != "" {
+		if e.By == stop.By && e.Reply == ok && f.marks[i].ID.Less(e.ID) && f.bodyByID[e.ID] != "" {
 			found = append(found, violation{id: e.ID, body: e.Body, at: stop.Ended, text: stop.By + " has stopped, and it is not archived"})
 		}
 	}
 	return found
 }
 
-// windowsAreWhole asks that a window holds what was acknowledged before the read began,
+// windowsAreWhole checks that a window holds what was acknowledged before the read began,
 // and everything below its newest record.
 func windowsAreWhole(f *facts) (found []violation) {
 	replies := map[id][]entry{}
@@ -582,7 +585,7 @@ func healthIsTrue(f *facts) (found []violation) {
 	return found
 }
 
-// reportsOutage reports whether a worker has said during an outage that it is unwell, and never after ten
+// reportsOutage reports whether a worker has said during an outage that it is unhealthy, and never after ten
 // seconds that it is well.
 func (f *facts) reportsOutage(name string, outage entry) (aware bool) {
 	for i := range f.entries {

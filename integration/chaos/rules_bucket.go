@@ -10,9 +10,9 @@ func bucketIsExact(f *facts) (found []violation) {
 	for _, e := range f.all(uploaded) {
 		rows := map[record]int{}
 		for _, r := range e.Records {
-			r.Altered = "" // fieldsAreKept judges it
+			r.Altered = "" // fieldsAreKept checks it
 			rows[r]++
-			if f.in[r.ID] != r.Body {
+			if f.bodyByID[r.ID] != r.Body {
 				found = append(found, violation{id: r.ID, body: r.Body, at: e.Ended, text: "it is in the bucket, and not in the log"})
 			}
 		}
@@ -64,17 +64,17 @@ func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found [
 	return found
 }
 
-// unexpiredIsHandled asks that the group of briefStream gets each record, or a report that it has expired.
+// unexpiredIsHandled checks that the group of briefStream gets each record, or a report that it has expired.
 func unexpiredIsHandled(f *facts) (found []violation) {
 	for _, e := range f.kept() {
-		if len(f.given["a"][e.ID]) == 0 && !slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == "a" && l.holds(e.ID) && expiredAt(e.ID, l.Ended) }) {
+		if len(f.deliveries["a"][e.ID]) == 0 && !slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == "a" && l.holds(e.ID) && expiredAt(e.ID, l.Ended) }) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it was not handled, and no event reports that it has expired"})
 		}
 	}
 	return found
 }
 
-// expiredIsGone asks that no tier keeps a record that had expired when the appends ended.
+// expiredIsGone checks that no tier keeps a record that had expired when the appends ended.
 func expiredIsGone(f *facts) (found []violation) {
 	for _, e := range f.all(uploaded) {
 		for _, r := range slices.Concat(e.Records, f.log) {

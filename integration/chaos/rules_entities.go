@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// These rules judge ledgerStream: its entities, and its delayed group. Each exception is a limit in docs/entities.md.
+// These rules check ledgerStream: its entities, and its delayed group. Each exception is a limit in docs/entities.md.
 
 // ledger has the facts of ledgerStream by account.
 type ledger struct {
@@ -18,7 +18,7 @@ type ledger struct {
 	place    map[string]int
 	// erasures last from the first call of Erase to its success. One that has not succeeded has no end.
 	erasures map[string][]entry
-	// unsound are the first records that do not follow on the one before them, by account.
+	// unsound contains, for each account, the first posting that was decided on a wrong state.
 	unsound map[string]record
 }
 
@@ -44,13 +44,13 @@ func ledgerOf(f *facts) ledger {
 	return l
 }
 
-// accounts turns a check to ledgerStream.
+// accounts applies a check to ledgerStream.
 func accounts(c func(ledger) []violation) check {
 	return func(f *facts) []violation { return c(ledgerOf(f.ledger)) }
 }
 
 // has reports whether the log has the posting of a command.
-func (l ledger) has(body string) bool { return len(l.at[body]) > 0 }
+func (l ledger) has(body string) bool { return len(l.idsByBody[body]) > 0 }
 
 // mayBeErased reports whether an erasure that began by a moment may have taken the posting of a command.
 func (l ledger) mayBeErased(command entry, moment int64) bool {
@@ -75,28 +75,28 @@ func (l ledger) undone(command, erasure entry) bool {
 	}
 	return slices.ContainsFunc(l.faults, func(fault entry) bool {
 		cameBack := fault.Since > everything && fault.Since < erasure.Ended && erasure.Began < fault.Ended
-		return cameBack || fault.forgets(command, id{}, erasure.Ended) && !l.hadTime(erasure.By, restoreTime, fault.Ended, erasure.Began)
+		return cameBack || fault.mayUndo(command, id{}, erasure.Ended) && !l.hadTime(erasure.By, restoreTime, fault.Ended, erasure.Began)
 	})
 }
 
-// mayBeForgotten reports whether Redis may have lost the posting of a command by a moment. The reply has no id, so
-// only Commit shows that the archive had it.
+// mayBeForgotten reports whether Redis may have lost the posting of a command by a moment. The
+// reply has no ID, so only Commit shows that the archive had it.
 func (l ledger) mayBeForgotten(command entry, moment int64) bool {
 	if l.survivesAnyFault(command) {
 		return false
 	}
 	return slices.ContainsFunc(l.faults, func(fault entry) bool {
-		return fault.forgets(command, id{}, moment) && !(l.committed(command) && command.Ended < fault.Began)
+		return fault.mayUndo(command, id{}, moment) && !(l.committed(command) && command.Ended < fault.Began)
 	})
 }
 
-// inDoubt reports whether an account may be broken without a fault of evtlog. Its calls may fail then.
+// inDoubt reports whether an account's postings are inconsistent, in which case its calls may fail.
 func (l ledger) inDoubt(key string) bool {
 	_, broken := l.unsound[key]
 	return broken
 }
 
-// postingsFollowOn asks that each posting was decided on the postings before it, and keeps the invariant.
+// postingsFollowOn checks that each posting was decided on the postings before it, and keeps the invariant.
 func postingsFollowOn(l ledger) (found []violation) {
 	for _, key := range slices.Sorted(maps.Keys(l.postings)) {
 		for _, r := range l.postings[key] {
@@ -104,7 +104,7 @@ func postingsFollowOn(l ledger) (found []violation) {
 			switch balance := r.Posting.Before.after(r.Posting).Balance; {
 			case r.Posting.Panics:
 				v.text = "Apply panics on it, and it is in the log"
-			case balance < 0 || balance > mostBalance:
+			case balance < 0 || balance > maxBalance:
 				v.text = fmt.Sprintf("the balance of %s is %d after it", key, balance)
 			case r == l.unsound[key] && !l.explainsBreak(r):
 				v.text = fmt.Sprintf("it was decided on %+v, and that is not the state of %s before it", r.Posting.Before, key)
@@ -117,9 +117,9 @@ func postingsFollowOn(l ledger) (found []violation) {
 	return found
 }
 
-// explainsBreak reports whether a limit explains that a posting does not follow on the one before it. IfLast has
-// overlooked a record that an archiver was still storing. Or the record before it was trimmed by another program,
-// or erased while it was appended.
+// explainsBreak reports whether a documented limit explains why a posting was decided on a wrong
+// state. Either IfLast overlooked a record that was still being archived, or the preceding record
+// was trimmed by another client or erased concurrently.
 func (l ledger) explainsBreak(r record) bool {
 	command, last := l.requests[r.Body], r.Posting.Before.Last
 	if last == "" || l.has(last) {
@@ -128,10 +128,10 @@ func (l ledger) explainsBreak(r record) bool {
 			next = l.place[last] + 1
 		}
 		overlooked := l.postings[r.Key][min(next, l.place[r.Body])]
-		return overlooked != r && (l.onItsWay(overlooked, command) || l.cameBack(overlooked))
+		return overlooked != r && (l.lostWhileArchiving(overlooked, command) || l.cameBack(overlooked))
 	}
 	before := l.requests[last]
-	trimmed := slices.ContainsFunc(l.faults, func(fault entry) bool { return fault.Reply == trimming && fault.forgets(before, id{}, l.end()) })
+	trimmed := slices.ContainsFunc(l.faults, func(fault entry) bool { return fault.Reply == trimming && fault.mayUndo(before, id{}, l.end()) })
 	return trimmed || l.meetsErasure(command)
 }
 
@@ -144,14 +144,14 @@ func (l ledger) cameBack(r record) bool {
 // meetsErasure reports whether a call ran at the same time as an erasure of its account.
 func (l ledger) meetsErasure(call entry) bool { return l.mayBeErased(call, call.Ended) }
 
-// repliesAreTrue asks that the log has the posting of each command that has succeeded, once, and none of a command that has failed.
+// repliesAreTrue checks that the log has the posting of each command that has succeeded, once, and none of a command that has failed.
 func repliesAreTrue(l ledger) (found []violation) {
 	for _, e := range l.replies {
 		v := violation{body: e.Body, at: e.Ended}
-		wrote := e.Reply == ok && !e.Repeated
+		wrote := e.Reply == ok && !e.Duplicate
 		erasure, isErased := l.erasureOf(e)
 		switch {
-		case len(l.at[e.Body]) > 1:
+		case len(l.idsByBody[e.Body]) > 1:
 			v.text = "its posting is in the log twice"
 		case l.has(e.Body) && !wrote && e.Reply != uncertain:
 			v.text = "it says that it wrote nothing, and its posting is in the log"
@@ -167,17 +167,18 @@ func repliesAreTrue(l ledger) (found []violation) {
 	return found
 }
 
-// requestsCountOnce asks that the commands with one request id write one posting, and that those after it are repeats.
+// requestsCountOnce checks that the commands with one request ID write one posting, and that those
+// after it are duplicates.
 func requestsCountOnce(l ledger) (found []violation) {
 	for _, calls := range l.idempotentCalls() {
 		written := slices.DeleteFunc(slices.Clone(calls), func(e entry) bool { return !l.has(e.Body) })
 		for _, e := range calls {
-			v := violation{body: e.Once, at: e.Ended}
+			v := violation{body: e.IdempotencyKey, at: e.Ended}
 			decided := l.has(e.Body) || e.Reply == declined
 			switch {
 			case decided && slices.ContainsFunc(written, func(first entry) bool { return l.knewOf(e, first) }):
 				v.text = e.Body + " was decided, and the log had a posting with its request id"
-			case e.Repeated && !slices.ContainsFunc(calls, func(first entry) bool { return l.mayBeRepeated(first, e) }):
+			case e.Duplicate && !slices.ContainsFunc(calls, func(first entry) bool { return l.mayBeRepeated(first, e) }):
 				v.text = e.Body + " says that it is a repeat, and no command had written a posting"
 			default:
 				continue
@@ -188,22 +189,22 @@ func requestsCountOnce(l ledger) (found []violation) {
 	return found
 }
 
-// knewOf reports whether a command had to find the posting of another one.
+// knewOf reports whether the command e should have seen the posting of the command first.
 func (l ledger) knewOf(e, first entry) bool {
 	r := l.postings[first.Key][l.place[first.Body]]
 	earlier := first.Reply == ok && first.Ended < e.Began || l.has(e.Body) && l.place[first.Body] < l.place[e.Body]
-	return earlier && !l.onItsWay(r, e) && !l.inDoubt(e.Key)
+	return earlier && !l.lostWhileArchiving(r, e) && !l.inDoubt(e.Key)
 }
 
 // mayBeRepeated reports whether a command may have written a posting that a later one has found.
 func (l ledger) mayBeRepeated(first, repeat entry) bool {
-	if first.Repeated || first.Reply == declined || first.Reply == rejected || repeat.Ended < first.Began {
+	if first.Duplicate || first.Reply == declined || first.Reply == rejected || repeat.Ended < first.Began {
 		return false
 	}
 	return l.has(first.Body) || l.mayBeErased(first, l.end()) || l.mayBeForgotten(first, l.end())
 }
 
-// statesAreCurrent asks that each read and each refusal has seen the postings that were acknowledged before it
+// statesAreCurrent checks that each read and each refusal has seen the postings that were acknowledged before it
 // began, and no erased one.
 func statesAreCurrent(l ledger) (found []violation) {
 	for _, e := range l.all(inspected, appended) {
@@ -237,18 +238,19 @@ func (l ledger) whyNotCurrent(e entry) string {
 	}
 	for _, r := range later {
 		missed := l.requests[r.Body]
-		if missed.Reply == ok && missed.Ended < e.Began && !l.onItsWay(r, e) && !l.cameBack(r) && !l.inDoubt(e.Key) {
+		if missed.Reply == ok && missed.Ended < e.Began && !l.lostWhileArchiving(r, e) && !l.cameBack(r) && !l.inDoubt(e.Key) {
 			return r.Body + " was acknowledged before"
 		}
 	}
 	return ""
 }
 
-// callsSucceed asks for a cause of each call that has failed: its own mishap, a trouble, an erasure, a lost request, or a broken
-// account. So a panic fails one call.
+// callsSucceed checks that every failed call has a cause: its own injected failure, a disruption,
+// an erasure, a lost request or an inconsistent account. In particular, a panic must not fail other
+// calls.
 func callsSucceed(l ledger) (found []violation) {
 	for _, e := range l.all(inspected, appended) {
-		if e.Reply == ok || e.Reply == declined || e.Mishap != "" || l.inDoubt(e.Key) {
+		if e.Reply == ok || e.Reply == declined || e.InjectedFailure != "" || l.inDoubt(e.Key) {
 			continue
 		}
 		if l.meetsErasure(e) || e.Gap && (l.mayBeErased(entry{Key: e.Key}, e.Ended) || l.repeatsLostCall(e)) {
@@ -257,7 +259,7 @@ func callsSucceed(l ledger) (found []violation) {
 		if e.Gap && l.followsForeignTrim(e) {
 			continue
 		}
-		if !l.troubled(e.By, e.Began, e.Ended) && l.calm(e.By, e.Began, e.Ended) == e.Ended-e.Began {
+		if !l.wasDisrupted(e.By, e.Began, e.Ended) && l.undisturbedTime(e.By, e.Began, e.Ended) == e.Ended-e.Began {
 			found = append(found, violation{body: e.Body, at: e.Ended, text: e.String()})
 		}
 	}
@@ -268,27 +270,27 @@ func callsSucceed(l ledger) (found []violation) {
 // the call ended. inDoubt misses this case if a later loss has removed the account's remaining postings too.
 func (l ledger) followsForeignTrim(call entry) bool {
 	return slices.ContainsFunc(l.all(appended), func(command entry) bool {
-		isMissing := command.Key == call.Key && command.Reply == ok && !command.Repeated && !l.has(command.Body)
+		isMissing := command.Key == call.Key && command.Reply == ok && !command.Duplicate && !l.has(command.Body)
 		return isMissing && slices.ContainsFunc(l.faults, func(fault entry) bool {
-			return fault.Reply == trimming && fault.forgets(command, id{}, call.Ended)
+			return fault.Reply == trimming && fault.mayUndo(command, id{}, call.Ended)
 		})
 	})
 }
 
-// repeatsLostCall reports whether a call has the request id of one that may have written before a loss. Such a
-// repeat has to fail, however long after the loss it comes.
+// repeatsLostCall reports whether a call has the request ID of one that may have written before a
+// loss. Such a repeat has to fail, however long after the loss it comes.
 func (l ledger) repeatsLostCall(call entry) bool {
 	loss, lost := l.lastLoss(call.Ended)
-	return lost && call.Once != "" && slices.ContainsFunc(l.all(appended), func(first entry) bool {
+	return lost && call.IdempotencyKey != "" && slices.ContainsFunc(l.all(appended), func(first entry) bool {
 		wrote := first.Reply == ok || first.Reply == uncertain
-		return wrote && first.Key == call.Key && first.Once == call.Once && first.Began < loss.Ended
+		return wrote && first.Key == call.Key && first.IdempotencyKey == call.IdempotencyKey && first.Began < loss.Ended
 	})
 }
 
 // dueAt returns the moment at which delayedGroup may get a record.
 func dueAt(at id) int64 { return at.UnixMilli()*1000 + groupDelay.Microseconds() }
 
-// delayHolds asks that delayedGroup gets each record that is due, none before that, and none that was erased while it waited.
+// delayHolds checks that delayedGroup gets each record that is due, none before that, and none that was erased while it waited.
 func delayHolds(l ledger) (found []violation) {
 	for _, e := range l.all(handled) {
 		v := violation{id: e.ID, body: e.Body, at: e.Ended}
@@ -306,7 +308,7 @@ func delayHolds(l ledger) (found []violation) {
 		found = append(found, v)
 	}
 	for _, r := range l.log {
-		if dueAt(r.ID) < l.end()+time.Minute.Microseconds() && len(l.given[delayedGroup][r.ID]) == 0 { // a leap of the clock leaves ids that are an hour ahead
+		if dueAt(r.ID) < l.end()+time.Minute.Microseconds() && len(l.deliveries[delayedGroup][r.ID]) == 0 { // a jump of the clock leaves ids that are an hour ahead
 			found = append(found, violation{id: r.ID, body: r.Body, at: l.end(), text: "the delayed group was not given it"})
 		}
 	}
@@ -317,6 +319,6 @@ func delayHolds(l ledger) (found []violation) {
 func (l ledger) clockWasAhead(e entry) bool {
 	return slices.ContainsFunc(l.faults, func(fault entry) bool {
 		leap, _ := time.ParseDuration(fault.Body)
-		return fault.Reply == leaping && leap > 0 && fault.Began < e.Began && l.requests[e.Body].Began < fault.Ended
+		return fault.Reply == clockJump && leap > 0 && fault.Began < e.Began && l.requests[e.Body].Began < fault.Ended
 	})
 }

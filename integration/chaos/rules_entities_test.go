@@ -21,7 +21,7 @@ func (s *ledgerScene) state() account { return s.states[len(s.states)-1] }
 func (s *ledgerScene) post(e entry, before account, amount int) {
 	e.What, e.Key, e.Body = appended, "k", fmt.Sprint("command-", len(s.entries))
 	s.add(e)
-	p := posting{Body: e.Body, Amount: amount, Before: before, Once: e.Once}
+	p := posting{Body: e.Body, Amount: amount, Before: before, Once: e.IdempotencyKey}
 	_, at := bounds(s.clock, s.clock)
 	s.log = append(s.log, record{ID: at, Body: e.Body, Key: "k", Posting: p})
 	s.states = append(s.states, before.after(p))
@@ -34,30 +34,30 @@ func (s *ledgerScene) play(steps string) {
 	}
 	var first record
 	s.states = []account{{}}
-	s.add(entry{What: assigned, By: "keeper", Job: &job{Archive: "file", Fold: 20}})
+	s.add(entry{What: assigned, By: "keeper", Job: &job{Archive: "file", ArchiveBatch: 20}})
 	s.add(entry{What: assigned, By: "committer", Job: &job{Archive: "file", Commit: true}})
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
 			"post":            func() { s.post(entry{Reply: ok}, s.state(), 10) },
 			"post-stale":      func() { s.post(entry{Reply: ok}, s.states[len(s.states)-2], 1) },
-			"post-once":       func() { s.post(entry{Reply: ok, Once: "x"}, s.state(), 1) },
+			"post-once":       func() { s.post(entry{Reply: ok, IdempotencyKey: "x"}, s.state(), 1) },
 			"post-committed":  func() { s.post(entry{Reply: ok, By: "committer.1"}, s.state(), 1) },
 			"post-uncertain":  func() { s.post(entry{Reply: uncertain}, s.state(), 1) },
 			"post-rejected":   func() { s.post(entry{Reply: rejected}, s.state(), 1) },
-			"repeat":          func() { call(entry{What: appended, Reply: ok, Once: "x", Repeated: true}) },
-			"decline-repeat":  func() { call(entry{What: appended, Reply: declined, Once: "x", Seen: s.state()}) },
+			"repeat":          func() { call(entry{What: appended, Reply: ok, IdempotencyKey: "x", Duplicate: true}) },
+			"decline-repeat":  func() { call(entry{What: appended, Reply: declined, IdempotencyKey: "x", Seen: s.state()}) },
 			"decline":         func() { call(entry{What: appended, Reply: declined, Seen: s.state()}) },
 			"decline-stale":   func() { call(entry{What: appended, Reply: declined, Seen: s.states[len(s.states)-2]}) },
 			"state":           func() { call(entry{What: inspected, Reply: ok, Seen: s.state()}) },
 			"state-empty":     func() { call(entry{What: inspected, Reply: ok}) },
-			"panic":           func() { call(entry{What: appended, Reply: rejected, Mishap: applyPanics}) },
+			"panic":           func() { call(entry{What: appended, Reply: rejected, InjectedFailure: applyPanics}) },
 			"fail":            func() { call(entry{What: appended, Reply: rejected}) },
 			"fail-gap":        func() { call(entry{What: appended, Reply: rejected, Gap: true}) },
 			"erase":           func() { call(entry{What: erasing}); call(entry{What: erased}) },
 			"gone":            func() { s.log = s.log[1:] },
 			"flush":           func() { s.add(entry{What: faulted, Since: everything}) },
 			"trim":            func() { s.add(entry{What: faulted, Reply: trimming, Since: everything}) },
-			"leap":            func() { s.add(entry{What: faulted, Reply: leaping, Body: "5s"}) },
+			"leap":            func() { s.add(entry{What: faulted, Reply: clockJump, Body: "5s"}) },
 			"archive":         func() { s.add(entry{What: marked, ID: s.log[len(s.log)-1].ID}) },
 			"wait":            func() { s.clock = s.clock.Add(time.Minute) },
 			"handle-delayed1": func() { s.add(entry{What: handled, Group: delayedGroup, ID: first.ID, Body: first.Body}) },
@@ -99,7 +99,7 @@ func TestRulesOfEntities(t *testing.T) {
 		for _, steps := range []string{test.sound, test.broken} {
 			s := ledgerScene{scene: scene{stream: ledgerStream, clock: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}}
 			s.play(steps)
-			if found := r.broken(sortOut(s.entries)); len(found) > 0 != (steps == test.broken) {
+			if found := r.broken(indexHistory(s.entries)); len(found) > 0 != (steps == test.broken) {
 				t.Errorf("%s: %s: %+v", r.name, steps, found)
 			}
 		}

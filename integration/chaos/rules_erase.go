@@ -17,10 +17,10 @@ func (f *facts) erasures() map[string]entry {
 	return byKey
 }
 
-// erasedIsGone asks that no read returns a record after its erasure, and that the bucket loses it.
+// erasedIsGone checks that no read returns a record after its erasure, and that the bucket loses it.
 func erasedIsGone(f *facts) (found []violation) {
 	erasures := f.erasures()
-	for _, read := range f.all(windowed, uploaded, archived, living) {
+	for _, read := range f.all(windowed, uploaded, archived, inRedisAtEnd) {
 		for _, r := range read.Records {
 			erasure, was := erasures[r.Key]
 			if !was || read.Began < erasure.Ended || f.escaped(r, erasure, read) {
@@ -40,7 +40,7 @@ func (f *facts) escaped(r record, erasure, seen entry) bool {
 	cameBack := slices.ContainsFunc(f.faults, func(fault entry) bool {
 		return fault.Since > everything && fault.Since < erasure.Ended && erasure.Began < fault.Ended && fault.Began < seen.Ended
 	})
-	return cameBack || f.onItsWay(r, erasure) && !f.archivedBefore(r.ID, erasure.Began)
+	return cameBack || f.lostWhileArchiving(r, erasure) && !f.archivedBefore(r.ID, erasure.Began)
 }
 
 // keptIsExact compares each read of privateStream, and its bucket, with the replies to the appends.
@@ -55,7 +55,7 @@ func keptIsExact(f *facts) []violation {
 	})
 }
 
-// backupLacksErased asks that a backup does not have the bytes of a record that was erased before it began.
+// backupLacksErased checks that a backup does not have the bytes of a record that was erased before it began.
 func backupLacksErased(f *facts) (found []violation) {
 	erasures := f.erasures()
 	for _, backup := range f.all(backedUp) {
@@ -68,7 +68,7 @@ func backupLacksErased(f *facts) (found []violation) {
 	return found
 }
 
-// backupIsWhole asks that a backup can be restored, has the log from its floor up to at least the last
+// backupIsWhole checks that a backup can be restored, has the log from its floor up to at least the last
 // atomic append that was archived, and does not end inside one.
 func backupIsWhole(f *facts) (found []violation) {
 	for _, backup := range f.all(backedUp) {
@@ -76,13 +76,13 @@ func backupIsWhole(f *facts) (found []violation) {
 		want, rest := f.between(backup.After, backup.To), f.between(backup.To, lastID)
 		next := slices.IndexFunc(rest, func(r record) bool { return f.requestOf(r.Body).Body == r.Body })
 		switch {
-		case backup.Reply != ok && !f.troubled(backup.By, backup.Began, backup.Ended):
+		case backup.Reply != ok && !f.wasDisrupted(backup.By, backup.Began, backup.Ended):
 			v.text = "it failed, and nothing was broken: " + backup.String()
 		case backup.Reply != ok:
 			continue
 		case !slices.Equal(backup.Records, want):
 			v.text = fmt.Sprintf("it has %d records, and they are not the %d of the log: %s", len(backup.Records), len(want), backup)
-		case len(rest) > 0 && f.requestOf(rest[0].Body).Body == f.requestOf(f.in[backup.To]).Body && f.requestOf(rest[0].Body).Body != f.in[backup.To]:
+		case len(rest) > 0 && f.requestOf(rest[0].Body).Body == f.requestOf(f.bodyByID[backup.To]).Body && f.requestOf(rest[0].Body).Body != f.bodyByID[backup.To]:
 			v.text = fmt.Sprintf("it ends inside the atomic append of %s: %s", rest[0].Body, backup)
 		case next >= 0 && f.archivedBefore(rest[next].ID, backup.Began):
 			v.text = fmt.Sprintf("it lacks %s, which was archived before: %s", rest[next].Body, backup)

@@ -7,17 +7,17 @@ import (
 	"sort"
 )
 
-// These rules judge the groups: what they get, what they get again, and what the archive keeps of them.
+// These rules check the deliveries, redeliveries and archived positions of consumer groups.
 
 // restoreTime is how long the processes may need to bring the groups back after a loss.
 const restoreTime = 6 * second
 
-// groupsGetAll asks that each group gets the whole log. newGroup may skip what precedes its creation.
+// groupsGetAll checks that each group gets the whole log. newGroup may skip what precedes its creation.
 func groupsGetAll(f *facts) (found []violation) {
 	starts := f.all(startedAtEnd)
 	for _, group := range groupsOf[f.stream] {
 		for _, r := range f.log {
-			if given := f.given[group][r.ID]; len(given) > 0 && given[0].Body == r.Body {
+			if given := f.deliveries[group][r.ID]; len(given) > 0 && given[0].Body == r.Body {
 				continue
 			}
 			if group != newGroup || !f.precedesStart(starts, r) {
@@ -81,7 +81,7 @@ func (f *facts) positionBefore(group string, moment int64) (position entry, ok b
 // covers reports whether a position says that its group has finished a record.
 func (e entry) covers(at id) bool { return !e.ID.Less(at) && !slices.Contains(e.Unfinished, at) }
 
-// positionsAreTrue asks that a position never covers a record that its group has not finished, and that it covers
+// positionsAreTrue checks that a position never covers a record that its group has not finished, and that it covers
 // the whole log after the last repair.
 func positionsAreTrue(f *facts) (found []violation) {
 	starts := f.all(startedAtEnd)
@@ -95,9 +95,9 @@ func positionsAreTrue(f *facts) (found []violation) {
 			for len(seen) > 0 && seen[0].ID.Less(r.ID) {
 				seen = seen[1:]
 			}
-			given := f.given[group][r.ID]
+			given := f.deliveries[group][r.ID]
 			if len(given) == 0 || group == newGroup && f.precedesStart(starts, r) {
-				continue // groupsGetAll judges it
+				continue // groupsGetAll checks it
 			}
 			if early, ok := coveredBefore(seen, r.ID, given[0].Ended); ok {
 				found = append(found, violation{id: r.ID, body: r.Body, at: early.Ended, text: "it was not finished yet: " + early.String()})
@@ -120,9 +120,9 @@ func coveredBefore(positions []entry, at id, moment int64) (position entry, ok b
 	return entry{}, false
 }
 
-// repeatsHaveCauses asks for a trouble near each repeat.
-func repeatsHaveCauses(f *facts) (found []violation) {
-	for _, again := range f.needlessRepeats() {
+// redeliveriesHaveCauses checks that every redelivery is near a disruption.
+func redeliveriesHaveCauses(f *facts) (found []violation) {
+	for _, again := range f.unexplainedRedeliveries() {
 		if !f.finishedBeforeLoss(again) {
 			found = append(found, violation{id: again.ID, body: again.Body, at: again.Ended, text: fmt.Sprintf("group %s was given it again, and no fault explains that", again.Group)})
 		}
@@ -130,10 +130,11 @@ func repeatsHaveCauses(f *facts) (found []violation) {
 	return found
 }
 
-// finishedStaysFinished asks that a loss repeats nothing that the last position in the archive was seen to cover.
-// That bound needs no clock. positionsAreTrue and awaitPositions ask that the positions advance.
+// finishedStaysFinished checks that a loss of Redis redelivers no record that the last observed
+// archived position covered. positionsAreTrue and awaitPositions check that those positions
+// advance.
 func finishedStaysFinished(f *facts) (found []violation) {
-	for _, again := range f.needlessRepeats() {
+	for _, again := range f.unexplainedRedeliveries() {
 		if f.finishedBeforeLoss(again) {
 			found = append(found, violation{id: again.ID, body: again.Body, at: again.Ended, text: fmt.Sprintf("group %s was given it again, although the archive had a later position", again.Group)})
 		}
@@ -148,20 +149,20 @@ func (f *facts) finishedBeforeLoss(again entry) bool {
 	return lost && position.covers(again.ID) && !loss.trimsUnfinished(position, again.ID)
 }
 
-// trimsUnfinished reports whether a trim by another program has removed an unfinished record of a position, below
-// an id. The group goes back to that record then.
+// trimsUnfinished reports whether a trim by another program has removed an unfinished record of a
+// position, below an ID. The group goes back to that record then.
 func (e entry) trimsUnfinished(position entry, below id) bool {
 	return e.Reply == trimming && slices.ContainsFunc(position.Unfinished, func(u id) bool { return u.Less(below) && !e.To.Less(u) })
 }
 
-// needlessRepeats returns the repeats that no trouble explains.
-func (f *facts) needlessRepeats() (needless []entry) {
+// unexplainedRedeliveries returns the redeliveries that no disruption explains.
+func (f *facts) unexplainedRedeliveries() (needless []entry) {
 	returns := f.all(restored)
 	for _, group := range groupsOf[f.stream] {
-		explained := make([]int, len(f.troubles))
+		explained := make([]int, len(f.disruptions))
 		early := f.earlyReadsOf(group)
-		for _, at := range slices.SortedFunc(maps.Keys(f.given[group]), id.Compare) {
-			given := f.given[group][at]
+		for _, at := range slices.SortedFunc(maps.Keys(f.deliveries[group]), id.Compare) {
+			given := f.deliveries[group][at]
 			for i, again := range given[1:] {
 				first := given[i]
 				if f.crossesCleanStop(first, again) {
@@ -195,13 +196,13 @@ func (f *facts) crossesCleanStop(first, again entry) bool {
 	})
 }
 
-// earlyReads explains the repeats of one group that members without the archive cause: after a loss they continue,
-// or create the group again, before it is put back.
+// earlyReads explains the redeliveries that consumers without the archive cause. After a loss of
+// Redis, they may continue or recreate their group before it is restored.
 type earlyReads struct {
 	*facts
-	// events are those of the group: putBack and recreated.
+	// events are those of the group: groupRestored and recreated.
 	events []entry
-	// prefetched counts the repeats of each member after an event putBack.
+	// prefetched counts the redeliveries of each member after an event groupRestored.
 	prefetched map[memberAt]int
 }
 
@@ -211,19 +212,19 @@ type memberAt struct {
 }
 
 func (f *facts) earlyReadsOf(group string) earlyReads {
-	events := slices.DeleteFunc(f.all(putBack, recreated), func(e entry) bool { return e.Group != group })
+	events := slices.DeleteFunc(f.all(groupRestored, recreated), func(e entry) bool { return e.Group != group })
 	return earlyReads{facts: f, events: events, prefetched: map[memberAt]int{}}
 }
 
-// explain reports whether a member had read a record before its group was put back. If the group was not put back
-// since the loss, the record has to be one that the member that has created the group again had not passed.
+// explain reports whether a consumer fetched the record before its group was restored. If the group
+// was never restored, the group must have been recreated at a position before the record.
 func (r earlyReads) explain(again entry) bool {
 	loss, lost := r.lastLoss(again.Ended)
 	if !lost {
 		return false
 	}
 	since := slices.DeleteFunc(slices.Clone(r.events), func(e entry) bool { return e.Ended < loss.Began })
-	i := slices.IndexFunc(since, func(e entry) bool { return e.What == putBack })
+	i := slices.IndexFunc(since, func(e entry) bool { return e.What == groupRestored })
 	recreatedBelow := slices.ContainsFunc(since, func(e entry) bool { return !r.hasArchive(e.By) && e.After.Less(again.ID) && e.Ended < again.Ended })
 	if i < 0 {
 		return recreatedBelow
@@ -244,7 +245,7 @@ func (r earlyReads) explain(again entry) bool {
 }
 
 // recreatedBetween reports whether a member without the archive has created the group again below a record, between
-// two deliveries, and before the last loss. That loss does not undo it, unless the group is put back.
+// two deliveries, and before the last loss. That loss does not undo it, unless the group is restored.
 func (r earlyReads) recreatedBetween(first, again entry) bool {
 	between := slices.DeleteFunc(slices.Clone(r.events), func(e entry) bool { return e.Ended < first.Ended || again.Ended < e.Ended })
 	loss, lost := r.lastLoss(again.Ended)
@@ -255,11 +256,11 @@ func (r earlyReads) recreatedBetween(first, again entry) bool {
 	return last.What == recreated && last.Ended < loss.Began && !r.hasArchive(last.By) && last.After.Less(again.ID)
 }
 
-// interrupted reports whether one of two members had a trouble while a record was not acknowledged. It counts the
-// repeat in explained. One trouble explains the records in the handlers, and up to two prefetched pages. A clean stop
-// explains nothing.
+// interrupted reports whether a disruption affected either consumer while the record was
+// unacknowledged, and counts the redelivery in explained. One disruption allows at most three
+// fetches to be redelivered. A clean stop allows none.
 func (f *facts) interrupted(first, again entry, explained []int) bool {
-	for i, d := range f.troubles {
+	for i, d := range f.disruptions {
 		near := d.from-afterEffects < first.Ended && first.Began < d.to+afterEffects && d.from < again.Ended
 		if near && !d.clean && explained[i] < 3*batch && (f.reaches(d, first.By) || f.reaches(d, again.By)) {
 			explained[i]++
@@ -269,7 +270,7 @@ func (f *facts) interrupted(first, again entry, explained []int) bool {
 	return false
 }
 
-// precedes reports whether a loss can be the cause of a repeat: it came before the repeat, and not long before
+// precedes reports whether a loss can be the cause of a redelivery: it came before the redelivery, and not long before
 // the first delivery. A member that comes back some seconds later moves the group back to what it had not finished.
 func (f *facts) precedes(loss, first, again entry) bool {
 	return loss.Since != 0 && loss.Began <= again.Ended && !f.hadTime(again.By, restoreTime, f.restorableAt(loss), first.Ended)
@@ -294,30 +295,30 @@ func (f *facts) inOlderData(first, again entry, returns []entry) bool {
 	})
 }
 
-// rewoundOver reports whether a rewind with a cause explains a repeat.
+// rewoundOver reports whether a rewind with a cause explains a redelivery.
 func (f *facts) rewoundOver(first, again entry) bool {
 	return slices.ContainsFunc(f.rewinds, func(r entry) bool {
 		return r.After.Less(first.ID) && first.Began < r.Ended+afterEffects && r.Ended < again.Ended+afterEffects && f.explainsRewind(r)
 	})
 }
 
-// explainsRewind reports whether a process with the archive had a trouble before a rewind. If an archiver
+// explainsRewind reports whether a process with the archive had a disruption before a rewind. If an archiver
 // cannot publish a stored run, its successor moves the groups back.
 func (f *facts) explainsRewind(r entry) bool {
-	return slices.ContainsFunc(f.troubles, func(d trouble) bool {
-		archiving := d.hits == "" || d.hits == theArchive || f.hasArchive(d.hits)
+	return slices.ContainsFunc(f.disruptions, func(d disruption) bool {
+		archiving := d.target == "" || d.target == theArchive || f.hasArchive(d.target)
 		return archiving && d.from < r.Ended && !f.hadTime(r.By, 6*second, d.to, r.Ended)
 	})
 }
 
-func (f *facts) repeats(group string) (n int) {
-	for _, given := range f.given[group] {
+func (f *facts) countRedeliveries(group string) (n int) {
+	for _, given := range f.deliveries[group] {
 		n += len(given) - 1
 	}
 	return n
 }
 
-// pauseHolds asks that no member of pausedGroup begins a record during the pause. groupsGetAll asks for
+// pauseHolds checks that no member of pausedGroup begins a record during the pause. groupsGetAll asks for
 // the records afterwards.
 func pauseHolds(f *facts) (found []violation) {
 	for _, begin := range f.all(paused) {
@@ -334,8 +335,8 @@ func pauseHolds(f *facts) (found []violation) {
 	return found
 }
 
-// unawareOfPause reports whether a member without the archive may not have known of the pause. It had no time since
-// the pause began, or since a loss. Or no process with the archive had time to bring the pause back.
+// unawareOfPause reports whether a consumer without the archive may not have known about the pause,
+// because it or the restoring process had too little time since the pause or the last loss.
 func (f *facts) unawareOfPause(begin, e entry) bool {
 	if f.hasArchive(e.By) {
 		return false
@@ -344,7 +345,7 @@ func (f *facts) unawareOfPause(begin, e entry) bool {
 	if loss, lost := f.lastLoss(e.Began); lost {
 		since = loss.Ended
 	}
-	return slices.ContainsFunc(f.workers(func(j job) bool { return j.Fold > 0 || j.By == owner(e.By) }), func(name string) bool {
+	return slices.ContainsFunc(f.workers(func(j job) bool { return j.ArchiveBatch > 0 || j.By == owner(e.By) }), func(name string) bool {
 		return !f.hadTime(name, restoreTime, since, e.Began)
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// These rules judge keyedStream. Each exception is a limit in docs/limits.md or docs/consumers.md.
+// These rules check keyedStream. Each exception is a limit in docs/limits.md or docs/consumers.md.
 
 // bodies returns the records of an atomic append. The last one has the payload or the body of the request.
 func (e entry) bodies() (all []string) {
@@ -20,7 +20,7 @@ func (e entry) bodies() (all []string) {
 
 // ifLast returns the condition of an atomic append, or nil.
 func (e entry) ifLast() *id {
-	if !e.Guarded {
+	if !e.Conditional {
 		return nil
 	}
 	return &e.After
@@ -35,8 +35,8 @@ func (f *facts) requestOf(body string) entry {
 	return f.requests[body]
 }
 
-// batchesAreWhole asks that the records of a request stand together. Only a trim by another program can
-// take the first of them.
+// batchesAreWhole checks that the records of an atomic append are consecutive and complete. Only a
+// trim by another client may remove the first ones.
 func batchesAreWhole(f *facts) (found []violation) {
 	for rest := f.log; len(rest) > 0; {
 		head := rest[0]
@@ -58,21 +58,21 @@ func batchesAreWhole(f *facts) (found []violation) {
 	return found
 }
 
-// conditionsHold asks that an append with IfLast follows that record in its key. So no two appends
+// conditionsHold checks that an append with IfLast follows that record in its key. So no two appends
 // in the log have the same condition.
 func conditionsHold(f *facts) (found []violation) {
 	keys := map[string][]record{}
 	for _, r := range f.log {
 		e, before := f.requestOf(r.Body), keys[r.Key]
 		keys[r.Key] = append(before, r)
-		if !e.Guarded || r.Body != e.bodies()[0] {
+		if !e.Conditional || r.Body != e.bodies()[0] {
 			continue
 		}
 		v := violation{id: r.ID, body: e.Body, at: e.Ended}
 		switch i := slices.IndexFunc(before, func(p record) bool { return e.After.Less(p.ID) }); {
-		case i >= 0 && !f.onItsWay(before[i], e):
+		case i >= 0 && !f.lostWhileArchiving(before[i], e):
 			v.text = fmt.Sprintf("it was to follow %q in %s, and %s is between them", entryID(e.After), r.Key, before[i].ID.Entry())
-		case !e.After.IsZero() && f.in[e.After] == "" && !f.mayBeLost(entry{ID: e.After, Began: e.Began, Ended: e.Ended}):
+		case !e.After.IsZero() && f.bodyByID[e.After] == "" && !f.mayBeLost(entry{ID: e.After, Began: e.Began, Ended: e.Ended}):
 			v.text = fmt.Sprintf("it was to follow %s, which was not in the log", e.After.Entry())
 		default:
 			continue
@@ -82,19 +82,19 @@ func conditionsHold(f *facts) (found []violation) {
 	return found
 }
 
-// onItsWay reports whether Redis lost a record before a call ended, while the archive was not
+// lostWhileArchiving reports whether Redis lost a record before a call ended, while the archive was not
 // known to have it yet.
-func (f *facts) onItsWay(r record, call entry) bool {
+func (f *facts) lostWhileArchiving(r record, call entry) bool {
 	if f.onDirectory { // the archiver exits with the in-process Redis
 		return false
 	}
 	e, _ := f.appendOf(r)
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.forgets(e, r.ID, call.Ended) && !f.archivedBefore(r.ID, fault.Ended)
+		return fault.mayUndo(e, r.ID, call.Ended) && !f.archivedBefore(r.ID, fault.Ended)
 	})
 }
 
-// keysAreInOrder asks that orderedGroup handles each record, and before it begins a later one of
+// keysAreInOrder checks that orderedGroup handles each record, and before it begins a later one of
 // that key.
 func keysAreInOrder(f *facts) (found []violation) {
 	begun, finished := map[id]entry{}, map[id]int64{}
@@ -105,7 +105,7 @@ func keysAreInOrder(f *facts) (found []violation) {
 		if first, known := begun[e.ID]; !known || e.Began < first.Began {
 			begun[e.ID] = e
 		}
-		if e.What == handled && e.Body == f.in[e.ID] {
+		if e.What == handled && e.Body == f.bodyByID[e.ID] {
 			finished[e.ID] = min(e.Ended, cmp.Or(finished[e.ID], e.Ended))
 		}
 	}
@@ -131,7 +131,7 @@ func keysAreInOrder(f *facts) (found []violation) {
 // reports that.
 func (f *facts) passedHole(r record, later entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.forgets(f.requestOf(r.Body), r.ID, later.Began) &&
+		return fault.mayUndo(f.requestOf(r.Body), r.ID, later.Began) &&
 			slices.ContainsFunc(f.rewinds, func(e entry) bool { return fault.Began < e.Ended && e.holds(r.ID) })
 	})
 }

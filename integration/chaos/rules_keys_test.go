@@ -31,8 +31,8 @@ func (s *scene) write(e entry) record {
 		e.Body += "x"
 	}
 	_, e.ID = bounds(s.clock, s.clock)
-	if e.Once != "" {
-		e.What, e.Payload = accepted, "payload-"+e.Once
+	if e.IdempotencyKey != "" {
+		e.What, e.Payload = accepted, "payload-"+e.IdempotencyKey
 	}
 	s.log = append(s.log, record{ID: s.add(e).ID, Body: cmp.Or(e.Payload, e.Body), Key: e.Key})
 	return s.log[len(s.log)-1]
@@ -58,7 +58,7 @@ func (s *scene) play(steps string) {
 	// repeat is another call with the idempotency key of the first record.
 	repeat := func(e entry) func() {
 		return func() {
-			e.What, e.Once, e.Body, e.Payload = cmp.Or(e.What, accepted), "x", s.clock.String(), cmp.Or(e.Payload, "payload-x")
+			e.What, e.IdempotencyKey, e.Body, e.Payload = cmp.Or(e.What, accepted), "x", s.clock.String(), cmp.Or(e.Payload, "payload-x")
 			if !e.Mismatch {
 				e.ID = s.log[0].ID
 			}
@@ -68,25 +68,25 @@ func (s *scene) play(steps string) {
 	byGroup := func(what, group, by string) func() {
 		return func() { s.add(entry{What: what, Group: group, By: by, ID: s.log[0].ID, Body: s.log[0].Body}) }
 	}
-	for _, j := range []job{{By: "keeper", Archive: "file", Fold: 20}, {By: "committer", Archive: "file", Commit: true}, {By: "member"}} {
+	for _, j := range []job{{By: "keeper", Archive: "file", ArchiveBatch: 20}, {By: "committer", Archive: "file", Commit: true}, {By: "member"}} {
 		s.add(entry{What: assigned, By: j.By, Job: &j})
 	}
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
 			"append":                  func() { s.write(entry{}) },
-			"if-none":                 func() { s.write(entry{Guarded: true}) },
-			"if1":                     func() { s.write(entry{Guarded: true, After: s.log[0].ID}) },
-			"once":                    func() { s.write(entry{Once: "x"}) },
-			"once-without-archive":    func() { s.write(entry{Once: "x", By: "member.1"}) },
-			"learn":                   func() { s.write(entry{Once: "y", By: "member.1"}) },
-			"two-archivers":           func() { s.add(entry{What: assigned, By: "other", Job: &job{Archive: "nodes", Fold: 20}}) },
+			"if-none":                 func() { s.write(entry{Conditional: true}) },
+			"if1":                     func() { s.write(entry{Conditional: true, After: s.log[0].ID}) },
+			"once":                    func() { s.write(entry{IdempotencyKey: "x"}) },
+			"once-without-archive":    func() { s.write(entry{IdempotencyKey: "x", By: "member.1"}) },
+			"learn":                   func() { s.write(entry{IdempotencyKey: "y", By: "member.1"}) },
+			"two-archivers":           func() { s.add(entry{What: assigned, By: "other", Job: &job{Archive: "nodes", ArchiveBatch: 20}}) },
 			"commit":                  func() { s.write(entry{By: "committer.1"}) },
-			"repeat1":                 repeat(entry{Repeated: true}),
+			"repeat1":                 repeat(entry{Duplicate: true}),
 			"repeat1-as-first":        repeat(entry{}),
-			"other-accepted":          repeat(entry{Repeated: true, Payload: "other"}),
+			"other-accepted":          repeat(entry{Duplicate: true, Payload: "other"}),
 			"other-rejected":          repeat(entry{What: appended, Mismatch: true, Payload: "other"}),
 			"same-rejected":           repeat(entry{What: appended, Mismatch: true}),
-			"all-repeats":             func() { s.entries[len(s.entries)-1].Repeated = true },
+			"all-repeats":             func() { s.entries[len(s.entries)-1].Duplicate = true },
 			"older":                   func() { s.add(entry{What: faulted, Since: s.clock.Add(-2 * time.Second).UnixMicro()}) },
 			"rewind":                  func() { s.add(entry{What: rewound}) },
 			"pause":                   func() { s.add(entry{What: paused}) },
@@ -101,7 +101,7 @@ func (s *scene) play(steps string) {
 				s.add(entry{What: positioned, Group: "a", ID: s.log[1].ID, Unfinished: []id{s.log[0].ID}})
 			},
 			"again2":   about(handled, 1),
-			"put-back": func() { s.add(entry{What: putBack, Group: "a"}) },
+			"put-back": func() { s.add(entry{What: groupRestored, Group: "a"}) },
 			"recreate": func() { s.add(entry{What: recreated, Group: "a", By: "member.1"}) },
 			"positions1": func() {
 				for _, group := range groupsOf[s.stream] {
@@ -144,8 +144,8 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{oneID, keyedStream, "once archive1 flush once-without-archive", "once-without-archive archive1 flush once"},
 		{oneID, keyedStream, "once archive1 flush once-without-archive", "once archive1 wait learn flush once-without-archive"},
 		{oneID, keyedStream, "two-archivers once flush once", "once flush once"},
-		{trueRepeats, keyedStream, "once repeat1", "once repeat1-as-first"},
-		{trueRepeats, keyedStream, "once", "once all-repeats"},
+		{trueDuplicates, keyedStream, "once repeat1", "once repeat1-as-first"},
+		{trueDuplicates, keyedStream, "once", "once all-repeats"},
 		{samePayload, keyedStream, "once other-rejected", "once other-accepted"},
 		{samePayload, keyedStream, "once repeat1", "once same-rejected"},
 		{keptCommits, "", "append flush gone1", "commit flush gone1"},
@@ -192,7 +192,7 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		for _, steps := range []string{test.sound, test.broken} {
 			s := scene{stream: test.stream, clock: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 			s.play(steps)
-			if found := r.broken(sortOut(s.entries)); len(found) > 0 != (steps == test.broken) {
+			if found := r.broken(indexHistory(s.entries)); len(found) > 0 != (steps == test.broken) {
 				t.Errorf("%s: %s: %+v", r.name, steps, found)
 			}
 		}

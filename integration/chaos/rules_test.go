@@ -39,7 +39,7 @@ func sound() []entry {
 	for _, j := range []job{
 		{By: "writer", Writers: 1},
 		{By: "member", Groups: groups},
-		{By: "keeper", Archive: "file", Read: true, Writers: 1, Keep: 20, Fold: 20},
+		{By: "keeper", Archive: "file", Read: true, Writers: 1, Keep: 20, ArchiveBatch: 20},
 		{By: "plain", Stream: plainStream, Keep: 20},
 	} {
 		add(entry{What: assigned, By: j.By, Job: &j})
@@ -47,7 +47,7 @@ func sound() []entry {
 	}
 	logs := map[string][]record{"": records}
 	add(entry{What: marked, By: "keeper.1", ID: records[2].ID, To: records[2].ID})
-	add(entry{What: living, Records: records[2:]})
+	add(entry{What: inRedisAtEnd, Records: records[2:]})
 	add(entry{What: archived, Reply: ok, Records: records[:3]})
 	for _, stream := range []string{plainStream, briefStream, keyedStream, privateStream} {
 		r := record{ID: last.ID, Body: "other", Key: keptKey}
@@ -57,7 +57,7 @@ func sound() []entry {
 			r = record{ID: r.ID.Next(), Body: "payload", Key: "idempotent"}
 			logs[stream] = append(logs[stream], r)
 			for _, call := range []string{"first", "repeat"} {
-				add(entry{What: accepted, Stream: stream, By: "keeper.1", Reply: ok, ID: r.ID, Body: call, Key: r.Key, Once: "x", Payload: r.Body, Repeated: call == "repeat"})
+				add(entry{What: accepted, Stream: stream, By: "keeper.1", Reply: ok, ID: r.ID, Body: call, Key: r.Key, IdempotencyKey: "x", Payload: r.Body, Duplicate: call == "repeat"})
 			}
 		}
 		for _, group := range groupsOf[stream] {
@@ -66,7 +66,7 @@ func sound() []entry {
 			}
 		}
 		add(entry{What: marked, Stream: stream, ID: r.ID})
-		add(entry{What: living, Stream: stream})
+		add(entry{What: inRedisAtEnd, Stream: stream})
 		add(entry{What: archived, Stream: stream, Reply: ok, Records: logs[stream]})
 	}
 	add(entry{What: erased, Stream: privateStream, Key: "nothing"})
@@ -79,7 +79,7 @@ func sound() []entry {
 		{What: erasing, Key: "nothing"},
 		{What: erased, Key: "nothing"},
 		{What: marked, ID: posted.ID},
-		{What: living},
+		{What: inRedisAtEnd},
 		{What: archived, Reply: ok, Records: logs[ledgerStream]},
 	} {
 		add(in(ledgerStream, e))
@@ -177,7 +177,7 @@ func rejectsHollow(t *testing.T, clean []entry) {
 	t.Helper()
 	for _, test := range hollow {
 		r := rules[slices.IndexFunc(rules, func(r rule) bool { return r.name == test.rule })]
-		if len(r.broken(sortOut(test.edit(slices.Clone(clean))))) == 0 {
+		if len(r.broken(indexHistory(test.edit(slices.Clone(clean))))) == 0 {
 			t.Errorf("%s: the rule %q passes", test.name, test.rule)
 		}
 	}
@@ -186,8 +186,8 @@ func rejectsHollow(t *testing.T, clean []entry) {
 func TestNoRulePassesWithoutEvidence(t *testing.T) {
 	t.Parallel()
 	rejectsHollow(t, sound())
-	for _, what := range []string{assigned, marked, living, uploaded, letters, erased, condition, positioned, paused, resuming, accepted} {
-		if judge(without(func(e entry) bool { return e.What == what })(sound())).Broken[evidence] == 0 {
+	for _, what := range []string{assigned, marked, inRedisAtEnd, uploaded, letters, erased, condition, positioned, paused, resuming, accepted} {
+		if checkHistory(without(func(e entry) bool { return e.What == what })(sound())).Broken[evidence] == 0 {
 			t.Errorf("a history without any entry %q passes", what)
 		}
 	}
@@ -206,13 +206,13 @@ func TestRules(t *testing.T) {
 		belowWatermark = entry{What: lost, By: "keeper.1", After: one.ID, To: hole, Text: "they were appended below the archive's watermark"}
 		doubt          = func(by string) entry { return entry{What: lost, By: by, To: hole, Uncertain: true} }
 		exit           = func(by string, after int64) entry { return entry{What: exited, By: by, Began: after} }
-		faultOf        = func(who string, after int64) entry { return entry{What: faulted, Hits: who, Began: after} }
+		faultOf        = func(who string, after int64) entry { return entry{What: faulted, Target: who, Began: after} }
 		outage         = func(who string) entry { return entry{What: faulted, Group: who, Ended: 20 * second} }
 		says           = func(by, reply string, after int64) entry {
 			return entry{What: condition, By: by, Reply: reply, Began: after}
 		}
 		slow     = entry{What: appended, Stream: "other", By: "slow.1", Reply: ok, Began: 5 * second, Ended: 5*second + second/4}
-		stop     = entry{What: faulted, Reply: stopping, Hits: "keeper", Began: -10, Ended: 100}
+		stop     = entry{What: faulted, Reply: stopping, Target: "keeper", Began: -10, Ended: 100}
 		secret   = record{ID: hole, Body: "secret", Key: "ada"}
 		toErase  = entry{What: appended, Stream: privateStream, By: "keeper.1", Reply: ok, ID: hole, Body: secret.Body, Key: secret.Key}
 		begin    = entry{What: erasing, Stream: privateStream, By: "keeper.1", Key: secret.Key}
@@ -233,12 +233,12 @@ func TestRules(t *testing.T) {
 
 		{"a record is gone", then(gone("writer.1")), present + everyLoss},
 		{"a record is in Redis only, below the end of the archive", func(h []entry) []entry {
-			a, l := first(h, archived), first(h, living)
+			a, l := first(h, archived), first(h, inRedisAtEnd)
 			a.Records, l.Records = a.Records[1:], slices.Concat(a.Records[:1], l.Records)
 			return h
 		}, present + everyLoss + nothingAdded + exactBucket},
 		{"a rejected record is there", change(appended, func(e *entry) { e.Reply = rejected }), "a rejected record is not in the log"},
-		{"a record is there twice", change(living, func(e *entry) {
+		{"a record is there twice", change(inRedisAtEnd, func(e *entry) {
 			e.Records = append(slices.Clone(e.Records), record{ID: e.Records[2].ID.Next(), Body: one.Body})
 		}), single + everyGroup + truePositions + everyFollower + exactBucket},
 		{"ids go back", change(appended, func(e *entry) { e.Began, e.Ended = e.Began+second+20, e.Ended+second+20 }), "a later append has a higher id"},
@@ -255,7 +255,7 @@ func TestRules(t *testing.T) {
 		{"its writer ends before the check", then(gone("writer.1"), flush, exit("writer.1", 2*second)), ""},
 		{"its writer ends after the check", then(gone("writer.1"), flush, exit("writer.1", 9*second)), everyLoss},
 		{"its writer ends after slow commands", then(gone("slow.1"), flush, slow, exit("slow.1", 9*second)), ""},
-		{"its writer is frozen until it ends", then(gone("writer.1"), flush, entry{What: faulted, Hits: "writer", Ended: 8 * second}, exit("writer.1", 9*second)), ""},
+		{"its writer is frozen until it ends", then(gone("writer.1"), flush, entry{What: faulted, Target: "writer", Ended: 8 * second}, exit("writer.1", 9*second)), ""},
 		{"another process ends before the check", then(gone("writer.1"), flush, exit("keeper.1", 0)), everyLoss},
 		{"Redis comes back with it, and the archiver reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}, report("keeper.1")), ""},
 		{"Redis comes back with it, and no process reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}), everyLoss},
@@ -282,14 +282,14 @@ func TestRules(t *testing.T) {
 		{"without an archive, a skip is reported long after", then(in(plainStream, gone("plain.1")), entry{What: lost, Stream: plainStream, By: "plain.1", Group: "a", To: hole, Began: 50 * second}), withoutArchive},
 		{"without an archive, a record is written twice", then(entry{What: handled, Stream: plainStream, Group: "a", ID: hole, Body: "other"}), withoutArchive},
 
-		{"a group repeats without a fault", then(repeat), fewRepeats},
+		{"a group repeats without a fault", then(repeat), fewRedeliveries},
 		{"a group repeats after a fault of its member", then(faultOf("member", 0), repeat), ""},
-		{"a group repeats too much after a fault", then(append([]entry{faultOf("member", 0)}, slices.Repeat([]entry{repeat}, 4*batch)...)...), fewRepeats},
-		{"a group repeats after a fault of another process", then(faultOf("writer", 0), repeat), fewRepeats},
-		{"a group repeats long before a fault", then(repeat, faultOf("member", 20*second)), fewRepeats},
-		{"a group repeats after a clean stop", then(entry{What: stopped, Reply: ok}, entry{What: faulted, Reply: stopping, Hits: "member", Began: -10}, repeat), fewRepeats},
+		{"a group repeats too much after a fault", then(append([]entry{faultOf("member", 0)}, slices.Repeat([]entry{repeat}, 4*batch)...)...), fewRedeliveries},
+		{"a group repeats after a fault of another process", then(faultOf("writer", 0), repeat), fewRedeliveries},
+		{"a group repeats long before a fault", then(repeat, faultOf("member", 20*second)), fewRedeliveries},
+		{"a group repeats after a clean stop", then(entry{What: stopped, Reply: ok}, entry{What: faulted, Reply: stopping, Target: "member", Began: -10}, repeat), fewRedeliveries},
 		{"a rewind follows a fault of the archiver", then(faultOf("keeper", 0), entry{What: rewound}, repeat), ""},
-		{"a rewind follows a fault of another process", then(faultOf("writer", 0), entry{What: rewound}, repeat), fewRepeats},
+		{"a rewind follows a fault of another process", then(faultOf("writer", 0), entry{What: rewound}, repeat), fewRedeliveries},
 
 		{"a follower lacks a record", func(h []entry) []entry { return slices.Delete(h, 3, 4) }, everyFollower},
 		{"the follower over HTTP lacks a record", func(h []entry) []entry { return slices.Delete(h, 4, 5) }, everyFollower},
@@ -314,18 +314,18 @@ func TestRules(t *testing.T) {
 		}, cleanStop},
 		{"a stop fails", then(stop, entry{What: stopped, By: "keeper.1", Reply: rejected}), cleanStop},
 		{"a stop fails after another fault", then(faultOf(theArchive, -20), stop, entry{What: stopped, By: "keeper.1", Reply: rejected}), ""},
-		{"Redis is not trimmed", then(entry{What: living, Stream: plainStream, Records: make([]record, 300)}), boundedRedis},
+		{"Redis is not trimmed", then(entry{What: inRedisAtEnd, Stream: plainStream, Records: make([]record, 300)}), boundedRedis},
 		{"the watermark moves back", then(entry{What: marked, Began: 9 * second, ID: one.ID}), "the watermark never moves back, and Redis never promises more"},
 		{"Redis promises too much", change(marked, func(e *entry) { e.To = lastID }), "the watermark never moves back, and Redis never promises more"},
 
 		{"health says nothing in an outage", then(outage(oneKnow)), trueHealth},
-		{"one process knows of an outage", then(outage(oneKnow), says("keeper.1", unwell, 5*second), says("keeper.1", ok, 21*second)), ""},
-		{"only one knows that Redis is away", then(outage(allKnow), says("keeper.1", unwell, 5*second), says("keeper.1", ok, 21*second)), trueHealth},
-		{"health forgets an outage", then(outage(oneKnow), says("keeper.1", unwell, 5*second), says("keeper.1", ok, 15*second)), trueHealth},
-		{"health stays bad", change(condition, func(e *entry) { e.Reply = unwell }), trueHealth},
+		{"one process knows of an outage", then(outage(oneKnow), says("keeper.1", unhealthy, 5*second), says("keeper.1", ok, 21*second)), ""},
+		{"only one knows that Redis is away", then(outage(allKnow), says("keeper.1", unhealthy, 5*second), says("keeper.1", ok, 21*second)), trueHealth},
+		{"health forgets an outage", then(outage(oneKnow), says("keeper.1", unhealthy, 5*second), says("keeper.1", ok, 15*second)), trueHealth},
+		{"health stays bad", change(condition, func(e *entry) { e.Reply = unhealthy }), trueHealth},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f := sortOut(test.edit(sound()))
+			f := indexHistory(test.edit(sound()))
 			for _, r := range rules {
 				if found := r.broken(f); len(found) > 0 != strings.Contains(test.broken, r.name) {
 					t.Errorf("%s: %+v", r.name, found)

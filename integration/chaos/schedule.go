@@ -11,12 +11,13 @@ import (
 type schedule struct {
 	// due are the faults that the seed has to cause, however long that takes. They come first.
 	due []fault
-	// The others come from two decks, so no kind comes again before all of its deck have come.
-	common, aimed deck
-	drawn         int
+	// The other faults are drawn from two decks, so that no fault recurs before the rest of its
+	// deck has been used.
+	common, targeted deck
+	drawn            int
 }
 
-// deck gives its faults in a random order, and then in another one.
+// deck returns its faults in random order, and reshuffles them when all have been drawn.
 type deck struct {
 	all, left []fault
 	random    *rand.Rand
@@ -42,18 +43,18 @@ func (o options) scheduleOf(seed uint64, machine setup) (*schedule, error) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	machine.plan = o.planOf(seed)
 	s := &schedule{
-		common: deck{all: o.possible(faults, machine), random: random},
-		aimed:  deck{all: o.possible(aimed, machine), random: random},
+		common:   deck{all: o.possible(faults, machine), random: random},
+		targeted: deck{all: o.possible(targetedFaults, machine), random: random},
 	}
 	if o.allFaults {
 		s.due = shuffled(o.deal(machine)[seed], random)
 	} else if long := o.possible(outages, machine); len(long) > 0 && (o.long() || o.fault != "") {
 		s.common.left = shuffled(append(slices.Clone(s.common.all), long[random.IntN(len(long))]), random)
 	}
-	if len(s.common.all)+len(s.aimed.all) == 0 {
+	if len(s.common.all)+len(s.targeted.all) == 0 {
 		s.common.all = o.possible(outages, machine)
 	}
-	if len(s.common.all)+len(s.aimed.all) == 0 {
+	if len(s.common.all)+len(s.targeted.all) == 0 {
 		return nil, fmt.Errorf("--fault %q names no fault that is possible here (%s); see faults.go, or use another seed", o.fault, machine.plan)
 	}
 	return s, nil
@@ -66,8 +67,8 @@ func (s *schedule) next() fault {
 		return f
 	}
 	s.drawn++
-	if len(s.aimed.all) > 0 && (s.drawn%3 == 2 || len(s.common.all) == 0) {
-		return s.aimed.draw()
+	if len(s.targeted.all) > 0 && (s.drawn%3 == 2 || len(s.common.all) == 0) {
+		return s.targeted.draw()
 	}
 	return s.common.draw()
 }
@@ -81,9 +82,10 @@ func (o options) possible(list []fault, in setup) []fault {
 }
 
 // allKinds returns every kind of fault, the slow ones first.
-func allKinds() []fault { return slices.Concat(outages, aimed, faults) }
+func allKinds() []fault { return slices.Concat(outages, targetedFaults, faults) }
 
-// deal gives each kind of fault to one seed: to the one with the fewest faults among those that can have it.
+// deal assigns each kind of fault to the seed with the fewest faults among those whose plan
+// supports it.
 func (o options) deal(machine setup) map[uint64][]fault {
 	shares := map[uint64][]fault{}
 	for _, f := range allKinds() {

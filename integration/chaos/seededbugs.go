@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// Plants are deliberate faults that test the storm itself: it has to find each.
+// Seeded bugs are deliberate defects that test the checker, which must find each of them.
 
-// plantEnv holds the names of the plants of a worker, separated by commas.
-const plantEnv = "EVTLOG_CHAOS_PLANTS"
+// bugsEnv holds the names of the seeded bugs of a worker, separated by commas.
+const bugsEnv = "EVTLOG_CHAOS_BUGS"
 
-// outerPlants are in the workers, around the calls of evtlog.
-var outerPlants = []string{
+// workerBugs are implemented in the workers, around their calls to evtlog.
+var workerBugs = []string{
 	"trim-by-count", // trims by a count of the records to keep that was taken earlier
 	"ack-first",     // acknowledges a record, and handles it afterwards
 	"new-id",        // appends a record again, with a new id, if the reply was lost
@@ -25,18 +25,18 @@ var outerPlants = []string{
 	"skip-page",     // leaves out a page of a window if a trim runs meanwhile
 }
 
-// sourcePlant changes the source from which the workers are built; the repository does not change.
-type sourcePlant struct {
+// sourceBug changes the source from which the workers are built; the repository does not change.
+type sourceBug struct {
 	// rule is the rule that has to find it.
 	rule string
-	// file has text once, and code takes its place. In code, TEXT stands for text, and ON is true if the plant
-	// is switched on.
+	// text must occur exactly once in file, and is replaced with code. In code, TEXT stands for
+	// text, and ON is true if the bug is enabled.
 	file, text, code string
 }
 
-var sourcePlants = map[string]sourcePlant{
-	// The atomic appends of a lost connection are not voided.
-	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.atomicConnToken)", `func() error {
+var sourceBugs = map[string]sourceBug{
+	// The atomic appends of a lost connection are not fenced.
+	"no-fence": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.atomicConnToken)", `func() error {
 		if ON {
 			return nil
 		}
@@ -54,7 +54,7 @@ var sourcePlants = map[string]sourcePlant{
 	}
 	TEXT`},
 	// The first idempotency key after a reconnect is ignored.
-	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic, w.newestAtConnect)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.IdempotencyKey != "" && plantedFirst([2]any{w, n}) {
+	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic, w.newestAtConnect)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.IdempotencyKey != "" && bugFirstUse([2]any{w, n}) {
 		r.atomic.IdempotencyKey = ""
 	}
 	TEXT`},
@@ -79,7 +79,7 @@ var sourcePlants = map[string]sourcePlant{
 		m.conn.reader.Ack(d.record.ID)
 	}`},
 	// Every tenth record is handled twice.
-	"twice": {fewRepeats, "actors/streamconsumer/delivery.go", "defer recoverTo(&err)", `TEXT
+	"twice": {fewRedeliveries, "actors/streamconsumer/delivery.go", "defer recoverTo(&err)", `TEXT
 	if ON && !m.cfg.Ordered && m.count.delivered.Load()%10 == 0 {
 		if err := m.cfg.Handler(ctx, m.describe(d)); err != nil {
 			return err
@@ -107,7 +107,7 @@ var sourcePlants = map[string]sourcePlant{
 	if _, has := r.Groups["a"]; ON && has {
 		r.Groups["a"] = redislog.Position{}
 	}`},
-	// A restore leaves out the group of FromNew.
+	// A restore omits the group of FromNew.
 	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Next.Epoch = rand.Text()", `TEXT
 	if ON && len(current.Lost) == 0 {
 		delete(r.Groups, "n")
@@ -126,56 +126,59 @@ var sourcePlants = map[string]sourcePlant{
 	// A restore of idempotency keys adds none.
 	"no-key-restore": {oneID, "runtime/idempotency.go", "restore.After.Less(w)", "!ON && TEXT"},
 	// A repeat says that it has written the records.
-	"no-repeat": {trueRepeats, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)", "!ON && TEXT"},
+	"no-repeat": {trueDuplicates, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)", "!ON && TEXT"},
 	// A repeat with other records is acknowledged.
 	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
 	// Handlers see the reserved field.
 	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = wire.HideReserved(r.Fields)", "if !ON { TEXT }"},
 	// An entity refuses, and answers a read, without asking the log.
 	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
-	// An entity takes the last id of a conflict, and does not read the records before it.
+	// An entity takes the last ID of a conflict, and does not read the records before it.
 	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.cancelWrite(t)", `TEXT
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
 		h.last = conflict.Last
 		return false, errRedraft
 	}`},
-	// A request id counts only if decide has events.
+	// A request ID counts only if decide has events.
 	"declined-repeat": {oneRequest, "runtime/entity/actor.go", `requestID != ""`, "!ON && TEXT"},
 }
 
-// plantSwitch is added to each package with a plant. So one build has all plants.
-const plantSwitch = `package %s
+// bugSwitch is compiled into each package that contains a seeded bug, so that one build can enable
+// any of them.
+const bugSwitch = `package %s
 
 import ("os"; "slices"; "strings"; "sync")
 
-var plantedNames, plantedSeen = strings.Split(os.Getenv(%q), ","), new(sync.Map)
+var enabledBugs, bugUses = strings.Split(os.Getenv(%q), ","), new(sync.Map)
 
-func planted(name string) bool { return slices.Contains(plantedNames, name) }
+func bugEnabled(name string) bool { return slices.Contains(enabledBugs, name) }
 
-func plantedFirst(key any) bool {
-	_, seen := plantedSeen.LoadOrStore(key, true)
+func bugFirstUse(key any) bool {
+	_, seen := bugUses.LoadOrStore(key, true)
 	return !seen
 }
 `
 
-func plantNames() []string {
-	return slices.Concat(outerPlants, slices.Sorted(maps.Keys(sourcePlants)))
+func bugNames() []string {
+	return slices.Concat(workerBugs, slices.Sorted(maps.Keys(sourceBugs)))
 }
 
-// planted reports whether this worker has a plant.
-func planted(name string) bool { return slices.Contains(strings.Split(os.Getenv(plantEnv), ","), name) }
+// bugEnabled reports whether this worker has a seeded bug.
+func bugEnabled(name string) bool {
+	return slices.Contains(strings.Split(os.Getenv(bugsEnv), ","), name)
+}
 
-// plantedSources returns the files that differ with all sourcePlants, by their paths. root is the directory of the module.
-func plantedSources(root string) (map[string]string, error) {
+// sourcesWithBugs returns the files that differ with all sourceBugs, by their paths. root is the directory of the module.
+func sourcesWithBugs(root string) (map[string]string, error) {
 	sources := map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(sourcePlants)) {
-		p := sourcePlants[name]
-		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("planted(%q)", name)).Replace(p.code)
+	for _, name := range slices.Sorted(maps.Keys(sourceBugs)) {
+		p := sourceBugs[name]
+		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("bugEnabled(%q)", name)).Replace(p.code)
 		if err := applyEdits(sources, root, sourceEdit{p.file, p.text, code}); err != nil {
 			return nil, fmt.Errorf("seeded bug %s: %w", name, err)
 		}
 		dir := filepath.Dir(filepath.Join(root, p.file))
-		sources[filepath.Join(dir, "planted.go")] = fmt.Sprintf(plantSwitch, filepath.Base(dir), plantEnv)
+		sources[filepath.Join(dir, "seededbugs.go")] = fmt.Sprintf(bugSwitch, filepath.Base(dir), bugsEnv)
 	}
 	return sources, nil
 }
@@ -185,9 +188,9 @@ type (
 	reader  = func(ctx context.Context, e entry) ([]record, error)
 )
 
-// plantHandler replies at once and does the work a moment later.
-func (w *worker) plantHandler(handle handler) handler {
-	if !planted("ack-first") {
+// buggyHandler replies at once and does the work a moment later.
+func (w *worker) buggyHandler(handle handler) handler {
+	if !bugEnabled("ack-first") {
 		return handle
 	}
 	return func(ctx context.Context, stream, group string, r record, _ int) error {
@@ -196,18 +199,18 @@ func (w *worker) plantHandler(handle handler) handler {
 	}
 }
 
-// plantRetry appends an uncertain record again. It reports whether it did.
-func (w *worker) plantRetry(ctx context.Context, e entry) bool {
-	if !planted("new-id") {
+// buggyRetry appends an uncertain record again. It reports whether it did.
+func (w *worker) buggyRetry(ctx context.Context, e entry) bool {
+	if !bugEnabled("new-id") {
 		return false
 	}
 	w.append(ctx, e.Stream, e.Key, e.Body)
 	return true
 }
 
-// plantReader leaves 20 records out if the oldest record in Redis was trimmed meanwhile.
-func (w *worker) plantReader(read reader) reader {
-	if !planted("skip-page") {
+// buggyReader leaves 20 records out if the oldest record in Redis was trimmed meanwhile.
+func (w *worker) buggyReader(read reader) reader {
+	if !bugEnabled("skip-page") {
 		return read
 	}
 	return func(ctx context.Context, e entry) ([]record, error) {
@@ -221,9 +224,9 @@ func (w *worker) plantReader(read reader) reader {
 	}
 }
 
-// plantTrim trims in a loop by a count that is a moment old.
-func (w *worker) plantTrim(ctx context.Context) {
-	if !planted("trim-by-count") || w.Writers == 0 || w.Archive == "" {
+// buggyTrim trims in a loop by a count that is a moment old.
+func (w *worker) buggyTrim(ctx context.Context) {
+	if !bugEnabled("trim-by-count") || w.Writers == 0 || w.Archive == "" {
 		return
 	}
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {

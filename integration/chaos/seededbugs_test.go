@@ -1,4 +1,4 @@
-//go:build plants
+//go:build seededbugs
 
 package main
 
@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// TestPlantsAreFound takes minutes, so it has a build tag. Plants share a storm if none of them can break
-// the rule of another. Some act only by chance, so a plant that is not found gets further seeds.
-func TestPlantsAreFound(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())      // a storm with violations keeps its logs
+// TestSeededBugsAreFound takes minutes, so it has a build tag. Seeded bugs share a chaos test if none of them can break
+// the rule of another. Some act only by chance, so a seeded bug that is not found gets further seeds.
+func TestSeededBugsAreFound(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())      // a chaos test with violations keeps its logs
 	withFile := []uint64{5, 13, 21, 29}  // an archive file needs the least CPU
 	withNodes := []uint64{2, 18, 26, 42} // two processes have entities
 	withBatch := []uint64{1, 5, 9, 13}   // among the directory plans
 	tried := 0
 	for _, test := range []struct {
 		name, faults string
-		plants       []string
+		bugs         []string
 		seeds        []uint64
 	}{
 		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}, withFile},
-		{"late", arrivingLate, []string{"no-void", "no-gap-check", "long-trim"}, withFile},
+		{"late", arrivingLate, []string{"no-fence", "no-gap-check", "long-trim"}, withFile},
 		{"losses", forgetting, []string{"no-floor", "no-report"}, withFile},
 		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "no-wait", "reserved-field"}, withFile},
 		{"claims", "cut connections", []string{"no-pending", "no-repeat"}, withFile},
@@ -32,25 +32,25 @@ func TestPlantsAreFound(t *testing.T) {
 		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
 		{"directory", stopping, []string{"no-flush"}, withBatch},
 	} {
-		tried += len(test.plants)
+		tried += len(test.bugs)
 		t.Run(test.name, func(t *testing.T) {
-			hidden := test.plants
+			hidden := test.bugs
 			for _, seed := range test.seeds {
-				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, plant: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
-				o.standIn = test.name == "directory"
+				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, bugs: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
+				o.inProcess = test.name == "directory"
 				sum, err := o.run(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
-				hidden = slices.DeleteFunc(hidden, func(name string) bool { return sum.Broken[sourcePlants[name].rule] > 0 })
+				hidden = slices.DeleteFunc(hidden, func(name string) bool { return sum.Broken[sourceBugs[name].rule] > 0 })
 				if len(hidden) == 0 {
 					return
 				}
 			}
-			t.Errorf("the storm has not found %v", hidden)
+			t.Errorf("the chaos test has not found %v", hidden)
 		})
 	}
-	if tried != len(sourcePlants) {
-		t.Errorf("the storms have %d plants of %d; add the others", tried, len(sourcePlants))
+	if tried != len(sourceBugs) {
+		t.Errorf("the chaos tests have %d bugs of %d; add the others", tried, len(sourceBugs))
 	}
 }

@@ -6,21 +6,22 @@ import (
 	"slices"
 )
 
-// This file says what can excuse a repeat, a failed call or a late report: a trouble that reached the
-// process at that time. Faults follow each other closely, so the time alone would excuse everything.
+// A redelivery, a failed call or a late report is allowed only if a disruption affected that
+// particular process at that time. Faults follow each other so closely that the time alone would
+// allow everything.
 
 const (
-	// afterEffects is how long a process may feel a trouble that has ended.
+	// afterEffects is how long a disruption may still affect a process after it has ended.
 	afterEffects = 3 * second
-	// longStall is the shortest stall or append that counts as a trouble.
+	// longStall is the shortest stall or append that counts as a disruption.
 	longStall = second / 2
 )
 
-// trouble is a fault, or a time in which the machine was too busy.
-type trouble struct {
+// disruption is a fault, or a time in which the machine was too busy.
+type disruption struct {
 	from, to int64
-	// hits is a worker, theArchive, or "" for all.
-	hits string
+	// target is a worker, theArchive, or "" for all.
+	target string
 	// clean is true for a stop that has succeeded.
 	clean bool
 }
@@ -30,10 +31,10 @@ type timeline struct {
 	// jobs are by worker, and exits by incarnation.
 	jobs  map[string]job
 	exits map[string]int64
-	// troubles are in the order of their beginnings.
-	troubles []trouble
-	// hindrances are the troubles, and the times in which a worker has reported bad health, in the same order.
-	hindrances []trouble
+	// disruptions are in the order of their beginnings.
+	disruptions []disruption
+	// hindrances are the disruptions, and the times in which a worker has reported bad health, in the same order.
+	hindrances []disruption
 	stalls     []entry
 	// appends are the successful ones of each incarnation, in the order of their replies.
 	appends map[string][]period
@@ -78,32 +79,32 @@ func timelineOf(entries []entry) *timeline {
 			t.stoppedCleanly[e.By] = e.Reply == ok
 		case faulted:
 			clean := e.Reply == stopping && lastStop.Reply == ok && e.Began < lastStop.Ended
-			t.troubles = append(t.troubles, trouble{e.Began, e.Ended, e.Hits, clean})
+			t.disruptions = append(t.disruptions, disruption{e.Began, e.Ended, e.Target, clean})
 		case noted:
-			if e.Hits != "" { // a late effect of a fault
-				t.troubles = append(t.troubles, trouble{from: e.Ended - afterEffects, to: e.Ended, hits: e.Hits})
+			if e.Target != "" { // a late effect of a fault
+				t.disruptions = append(t.disruptions, disruption{from: e.Ended - afterEffects, to: e.Ended, target: e.Target})
 			}
 		case stalled:
-			if who == "storm" { // it runs the network of all workers, and the bucket
+			if who == "chaos" { // it runs the network of all workers, and the bucket
 				t.stalls, who = append(t.stalls, e), ""
 			}
 			if e.Ended-e.Began > longStall {
 				t.freezes[e.By] = append(t.freezes[e.By], period{e.Began, e.Ended})
-				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
+				t.disruptions = append(t.disruptions, disruption{from: e.Began, to: e.Ended, target: who})
 			}
 		case appended:
-			if e.Stream == ledgerStream { // a slow command must not excuse its own failure
+			if e.Stream == ledgerStream { // a slow command must not explain its own failure
 				continue
 			}
 			if e.Reply == ok {
 				t.appends[e.By] = append(t.appends[e.By], period{e.Began, e.Ended})
 			}
 			if e.Stream != keyedStream && e.Ended-e.Began > longStall {
-				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
+				t.disruptions = append(t.disruptions, disruption{from: e.Began, to: e.Ended, target: who})
 			}
 		case condition:
 			if since, was := unwellSince[who]; was {
-				t.hindrances = append(t.hindrances, trouble{from: since, to: e.Ended, hits: who})
+				t.hindrances = append(t.hindrances, disruption{from: since, to: e.Ended, target: who})
 				delete(unwellSince, who)
 			}
 			if e.Reply != ok {
@@ -111,20 +112,20 @@ func timelineOf(entries []entry) *timeline {
 			}
 		}
 	}
-	slices.SortFunc(t.troubles, byBeginning)
+	slices.SortFunc(t.disruptions, byBeginning)
 	// The records of a batch have one beginning.
-	t.troubles = slices.CompactFunc(t.troubles, func(a, b trouble) bool { return a.from == b.from && a.hits == b.hits })
-	t.hindrances = append(t.hindrances, t.troubles...)
+	t.disruptions = slices.CompactFunc(t.disruptions, func(a, b disruption) bool { return a.from == b.from && a.target == b.target })
+	t.hindrances = append(t.hindrances, t.disruptions...)
 	slices.SortFunc(t.hindrances, byBeginning)
 	return t
 }
 
-func byBeginning(a, b trouble) int { return cmp.Compare(a.from, b.from) }
+func byBeginning(a, b disruption) int { return cmp.Compare(a.from, b.from) }
 
 // hasArchive reports whether a process has the archive. by is a worker or one of its incarnations.
 func (t *timeline) hasArchive(by string) bool { return t.jobs[owner(by)].Archive != "" }
 
-// restorableAt returns when groups could be put back after a loss: at its end, or once a process with the archive
+// restorableAt returns when groups could be restored after a loss: at its end, or once a process with the archive
 // that was starting then had opened its streams.
 func (t *timeline) restorableAt(loss entry) int64 {
 	at := loss.Ended
@@ -136,9 +137,9 @@ func (t *timeline) restorableAt(loss entry) int64 {
 	return at
 }
 
-// reaches reports whether a process can feel a trouble.
-func (t *timeline) reaches(d trouble, by string) bool {
-	return d.hits == "" || d.hits == owner(by) || d.hits == theArchive && t.hasArchive(by)
+// reaches reports whether a disruption affects a process.
+func (t *timeline) reaches(d disruption, by string) bool {
+	return d.target == "" || d.target == owner(by) || d.target == theArchive && t.hasArchive(by)
 }
 
 // workers returns the names of the workers with a certain job, sorted.
@@ -146,16 +147,16 @@ func (t *timeline) workers(fits func(job) bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.jobs)), func(name string) bool { return !fits(t.jobs[name]) })
 }
 
-// troubled reports whether a process felt a trouble at some time between two moments.
-func (t *timeline) troubled(by string, from, to int64) bool {
-	return slices.ContainsFunc(t.troubles, func(d trouble) bool {
+// wasDisrupted reports whether a disruption affected a process between from and to.
+func (t *timeline) wasDisrupted(by string, from, to int64) bool {
+	return slices.ContainsFunc(t.disruptions, func(d disruption) bool {
 		return t.reaches(d, by) && d.from < to && from < d.to+afterEffects
 	})
 }
 
-// calm returns for how long a process could work between two moments: it had no trouble, had had a second
-// to recover from the last one, and did not report bad health.
-func (t *timeline) calm(by string, from, to int64) (d int64) {
+// undisturbedTime returns how long a process could work between from and to. It excludes
+// disruptions, periods of bad health, and one second of recovery after each.
+func (t *timeline) undisturbedTime(by string, from, to int64) (d int64) {
 	for _, x := range t.hindrances {
 		if x.from < to && t.reaches(x, by) {
 			d += max(0, x.from-from)
@@ -165,8 +166,8 @@ func (t *timeline) calm(by string, from, to int64) (d int64) {
 	return d + max(0, to-from)
 }
 
-// slowness is three times what the machine did not run the storm itself between two moments. Each limit
-// of time grows by it.
+// slowness returns the extra time that deadlines get on a busy machine. It is three times the
+// duration of the runner's own stalls between from and to.
 func (t *timeline) slowness(from, to int64) (d int64) {
 	for _, e := range t.stalls {
 		if e.Ended > from && e.Began < to {
@@ -193,5 +194,5 @@ func (t *timeline) roundTrip(by string, from, to int64) int64 {
 
 // hadTime reports whether a process could work for at least d between two moments.
 func (t *timeline) hadTime(by string, d, from, to int64) bool {
-	return to-from >= d && t.calm(by, from, to) >= d+t.slowness(from, to)
+	return to-from >= d && t.undisturbedTime(by, from, to) >= d+t.slowness(from, to)
 }

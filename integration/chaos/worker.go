@@ -31,12 +31,12 @@ type job struct {
 	Bucket  string
 	// Dir is the directory for embedded.Start, in a directory plan.
 	Dir string
-	// Writers is how many goroutines append. With Keep the worker trims to the newest Keep
-	// records, and with Fold it archives once Fold records have gathered. With Commit it archives at once.
-	Writers int
-	Keep    int64
-	Fold    int
-	Commit  bool
+	// Writers is the number of goroutines that append. Keep is the retention in records. If
+	// ArchiveBatch is set, the worker archives in batches of that size, or immediately with Commit.
+	Writers      int
+	Keep         int64
+	ArchiveBatch int
+	Commit       bool
 	// Large adds about 40 kB to some records of the main stream.
 	Large bool
 	// Groups are the consumer groups it is a member of.
@@ -55,10 +55,12 @@ type job struct {
 func (j job) consumesLog() bool { return j.Stream == "" && len(j.Groups) > 0 }
 
 // hasEntities reports whether the worker runs the entities of ledgerStream. They need the archive.
-func (j job) hasEntities() bool { return j.Fold > 0 }
+func (j job) hasEntities() bool { return j.ArchiveBatch > 0 }
 
 // commits reports whether the worker's appends to a stream wait for the archive.
-func (j job) commits(stream string) bool { return j.Commit || j.Fold > 0 && stream == briefStream }
+func (j job) commits(stream string) bool {
+	return j.Commit || j.ArchiveBatch > 0 && stream == briefStream
+}
 
 // streams returns the streams that the worker opens.
 func (j job) streams() []string {
@@ -79,7 +81,7 @@ func (j job) keep(stream string) int64 {
 	return j.Keep
 }
 
-// workerEnv holds the job of a process that the storm has started from its own binary.
+// workerEnv holds the job of a process that the chaos test has started from its own binary.
 const workerEnv = "EVTLOG_CHAOS_JOB"
 
 // worker is a process that uses evtlog as any program would, and reports each reply.
@@ -87,7 +89,7 @@ type worker struct {
 	job
 	sys     *system
 	writing sync.WaitGroup
-	// private is the id behind which recent records of privateStream begin.
+	// private is the ID behind which recent records of privateStream begin.
 	private atomic.Pointer[id]
 
 	mu  sync.Mutex
@@ -123,7 +125,7 @@ func runWorker(text string) error {
 			return err
 		}
 	}
-	w.say(entry{What: started})
+	w.report(entry{What: started})
 	w.start(ctx, write)
 	for {
 		select {
@@ -136,17 +138,17 @@ func runWorker(text string) error {
 				w.writing.Wait()
 				w.resolveAgain(ctx)
 				w.resumeGroup(ctx)
-				w.say(entry{What: quiet})
+				w.report(entry{What: quiet})
 			case stopped:
 				w.stop(ctx)
 				return nil
 			case reread:
 				w.readLast(ctx)
-				w.sayLetters(ctx)
-				w.sayArchived(ctx)
-				w.say(entry{What: reread})
+				w.reportDeadLetters(ctx)
+				w.reportArchived(ctx)
+				w.report(entry{What: reread})
 			case letters:
-				w.sayLetters(ctx)
+				w.reportDeadLetters(ctx)
 			}
 		}
 	}
@@ -158,19 +160,19 @@ func (w *worker) stop(ctx context.Context) {
 	defer cancel()
 	began := now()
 	err := w.sys.stop(ctx)
-	w.say(outcome(entry{What: stopped, Began: began}, err))
+	w.report(outcome(entry{What: stopped, Began: began}, err))
 	store := w.sys.store
 	if w.Dir != "" { // Stop has closed the archive
 		reopened, closer, err := openArchive(w.Archive)
 		if err != nil {
-			w.say(entry{What: died, Text: "reopen the archive after Stop: " + err.Error()})
+			w.report(entry{What: died, Text: "reopen the archive after Stop: " + err.Error()})
 			return
 		}
 		defer closer.Close()
 		store = reopened
 	}
 	if store != nil {
-		w.sayMarks(ctx, &system{store: store})
+		w.reportWatermarks(ctx, &system{store: store})
 	}
 }
 
@@ -195,12 +197,12 @@ func (w *worker) open(ctx context.Context) (io.Closer, error) {
 	}
 	for {
 		start, cancel := context.WithTimeout(ctx, time.Minute)
-		w.sys, err = openSystem(start, w.job, store, w.plantHandler(w.handle), w.say)
+		w.sys, err = openSystem(start, w.job, store, w.buggyHandler(w.handle), w.report)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return closer, err
 		}
-		w.say(entry{What: condition, Reply: unwell, Text: "starting: " + err.Error()})
+		w.report(entry{What: condition, Reply: unhealthy, Text: "starting: " + err.Error()})
 		pause(ctx, 100*time.Millisecond)
 	}
 }
@@ -239,12 +241,12 @@ func (w *worker) start(ctx, write context.Context) {
 		go w.watchMark(ctx)
 	}
 	go w.watchHealth(ctx)
-	go watchStalls(ctx, w.say)
-	go w.plantTrim(ctx)
+	go watchStalls(ctx, w.report)
+	go w.buggyTrim(ctx)
 }
 
-// say adds a line to the history.
-func (w *worker) say(e entry) {
+// report adds a line to the history.
+func (w *worker) report(e entry) {
 	e.By, e.Stream = w.By, cmp.Or(e.Stream, w.Stream)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -271,14 +273,15 @@ func (w *worker) write(ctx context.Context, caller int) {
 	}
 }
 
-// append returns the outcome of one append. Now and then the caller gives up before the reply has come.
+// append appends one record and returns the outcome. One call in fifty has a deadline that may end
+// before the reply.
 func (w *worker) append(ctx context.Context, stream, key, body string) entry {
-	patience := 3 * time.Second
+	timeout := 3 * time.Second
 	if rand.IntN(50) == 0 {
-		patience = rand.N(2 * time.Millisecond)
+		timeout = rand.N(2 * time.Millisecond)
 	}
 	began := now()
-	call, cancel := context.WithTimeout(ctx, patience)
+	call, cancel := context.WithTimeout(ctx, timeout)
 	reply, at, err := w.sys.append(call, stream, key, body)
 	cancel()
 	return w.replied(ctx, entry{Stream: stream, Key: key, Began: began, Body: body, Reply: reply, ID: at, Text: text(err)})
@@ -300,21 +303,21 @@ func (w *worker) appendAll(ctx context.Context, body string) {
 // replied records a reply, and returns the outcome. It resolves an uncertain one at once.
 func (w *worker) replied(ctx context.Context, e entry) entry {
 	e.What = appended
-	w.say(e)
-	if e.Reply == uncertain && !w.plantRetry(ctx, e) {
+	w.report(e)
+	if e.Reply == uncertain && !w.buggyRetry(ctx, e) {
 		e = w.resolved(ctx, e)
-		w.sayOutcome(e)
+		w.reportOutcome(e)
 	}
 	return e
 }
 
-// sayOutcome records the outcome of an append, and remembers one that is still uncertain.
-func (w *worker) sayOutcome(e entry) {
+// reportOutcome records the outcome of an append, and remembers one that is still uncertain.
+func (w *worker) reportOutcome(e entry) {
 	e.What = appended
-	if e.Once != "" && e.Reply == ok {
+	if e.IdempotencyKey != "" && e.Reply == ok {
 		e.What = accepted
 	}
-	w.say(e)
+	w.report(e)
 	if e.Reply == uncertain && w.Archive != "" {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -325,7 +328,7 @@ func (w *worker) sayOutcome(e entry) {
 // resolveAgain asks once more for the uncertain appends, after the last repair and the last append.
 func (w *worker) resolveAgain(ctx context.Context) {
 	for _, e := range slices.Clone(w.unresolved) {
-		w.sayOutcome(w.resolved(ctx, e))
+		w.reportOutcome(w.resolved(ctx, e))
 	}
 }
 
@@ -340,7 +343,8 @@ func (w *worker) resolved(ctx context.Context, e entry) entry {
 	return e
 }
 
-// handle handles a record of a group. For some records it fails at first, and it may fail at any later attempt.
+// handle is the handler of the groups. It fails the first attempt for some records, and randomly
+// fails later attempts.
 func (w *worker) handle(ctx context.Context, stream, group string, r record, attempts int) error {
 	if group == orderedGroup {
 		return w.handleInOrder(ctx, r, attempts)
@@ -357,7 +361,7 @@ func (w *worker) handle(ctx context.Context, stream, group string, r record, att
 	case attempts == 2 && n == 8, attempts > 1 && rand.IntN(3) == 0:
 		return errors.New("this handler fails again")
 	}
-	w.say(entry{What: handled, Stream: stream, Began: began, Group: group, ID: r.ID, Body: r.Body, Altered: r.Altered})
+	w.report(entry{What: handled, Stream: stream, Began: began, Group: group, ID: r.ID, Body: r.Body, Altered: r.Altered})
 	if group == deadGroup && isPoison(r.Body) {
 		return errPoison
 	}
@@ -369,7 +373,7 @@ func isPoison(body string) bool { return crc32.ChecksumIEEE([]byte(body))%100 ==
 
 func (w *worker) follow(ctx context.Context) {
 	for r, err := range w.sys.follow(ctx, "", w.After) {
-		w.say(followEntry(r, err))
+		w.report(followEntry(r, err))
 	}
 }
 
@@ -413,16 +417,16 @@ func (w *worker) readFloor(ctx context.Context) {
 }
 
 // read makes the read that an entry describes, records it, and reports whether it has succeeded. A read
-// that has begun is finished, also if ctx ends.
+// that has begun is finished, even if ctx ends.
 func (w *worker) read(ctx context.Context, e entry) bool {
-	paged, patience := e.Way == byFollow || e.Way == byLongPoll, 30*time.Second
+	paged, timeout := e.Way == byFollow || e.Way == byLongPoll, 30*time.Second
 	if paged && !e.Final {
-		patience = time.Second // it waits if no record follows
+		timeout = time.Second // it waits if no record follows
 	}
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	e.What, e.Began = windowed, now()
-	records, err := w.plantReader(w.sys.read)(call, e)
+	records, err := w.buggyReader(w.sys.read)(call, e)
 	e.Records, e.ID = records, gapEnd(err)
 	if paged {
 		e.To = e.After
@@ -433,7 +437,7 @@ func (w *worker) read(ctx context.Context, e entry) bool {
 			err = nil
 		}
 	}
-	w.say(outcome(e, err))
+	w.report(outcome(e, err))
 	return err == nil
 }
 
@@ -456,7 +460,8 @@ func lastReads() []entry {
 	return reads
 }
 
-// readLast makes the last reads. Together they get half a minute for repeats, while the last repair takes effect.
+// readLast makes the final reads. It retries them for up to 30 seconds in total, while the system
+// recovers from the last fault.
 func (w *worker) readLast(ctx context.Context) {
 	repeats, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -477,7 +482,7 @@ func (w *worker) watchMark(ctx context.Context) {
 		cancel()
 		if errRedis == nil && err == nil {
 			mark.Began, mark.To = began, published
-			w.say(mark)
+			w.report(mark)
 		}
 	}
 }
@@ -487,32 +492,32 @@ func (w *worker) watchHealth(ctx context.Context) {
 	var last string
 	for said := (time.Time{}); ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
 		if reply, why := w.sys.health(); reply != last || time.Since(said) > time.Second {
-			w.say(entry{What: condition, Reply: reply, Text: why})
+			w.report(entry{What: condition, Reply: reply, Text: why})
 			last, said = reply, time.Now()
 		}
 	}
 }
 
-func (w *worker) sayArchived(ctx context.Context) {
+func (w *worker) reportArchived(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for _, stream := range archivedStreams {
 		began := now()
 		records, err := w.sys.archived(call, stream)
 		deleted, dropped, errFloor := w.sys.floor(call, stream)
-		w.say(outcome(entry{What: archived, Began: began, Stream: stream, Records: records, After: deleted, To: dropped}, errors.Join(err, errFloor)))
+		w.report(outcome(entry{What: archived, Began: began, Stream: stream, Records: records, After: deleted, To: dropped}, errors.Join(err, errFloor)))
 	}
 }
 
-// sayLetters reports the dead letters. It reads Redis first: a letter that is trimmed meanwhile is
+// reportDeadLetters reports the dead letters. It reads Redis first: a letter that is trimmed meanwhile is
 // in the archive.
-func (w *worker) sayLetters(ctx context.Context) {
+func (w *worker) reportDeadLetters(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for _, stream := range []string{keyedStream, ""} {
 		live, errLive := entries(call, w.Redis, "XRANGE", keyOf(deadOf(stream)), "-", "+")
 		stored, err := w.sys.archived(call, deadOf(stream))
-		w.say(outcome(entry{What: letters, Stream: stream, Records: append(stored, live...)}, errors.Join(errLive, err)))
+		w.report(outcome(entry{What: letters, Stream: stream, Records: append(stored, live...)}, errors.Join(errLive, err)))
 	}
 }
 

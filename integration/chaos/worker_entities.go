@@ -15,8 +15,8 @@ import (
 // accounts by the wall clock, so they race for them.
 
 const (
-	// mostBalance is the invariant: the balance of an account is between 0 and this.
-	mostBalance = 20
+	// maxBalance is the invariant: the balance of an account is between 0 and this.
+	maxBalance = 20
 	// groupDelay is the delay of delayedGroup.
 	groupDelay = 4 * time.Second
 	// tellers is how many goroutines of a process send commands.
@@ -37,12 +37,13 @@ type account struct {
 	Last string `json:"last,omitempty"`
 }
 
-// posting is the event. It names the state on which it was decided, so the log shows a decision on a wrong one.
+// posting is the event of an account. It includes the state on which it was decided, so that the
+// checker can detect a decision on a stale state.
 type posting struct {
 	Body   string  `json:"body,omitempty"`
 	Amount int     `json:"amount,omitempty"`
 	Before account `json:"before,omitzero"`
-	// Once is the request id of its command.
+	// Once is the request ID of its command.
 	Once   string `json:"once,omitempty"`
 	Panics bool   `json:"panics,omitempty"`
 }
@@ -64,13 +65,13 @@ var errDeclined = errors.New("the balance would be out of range")
 
 // decide is the decision of the command that an entry describes.
 func (e entry) decide(a account) (posting, error) {
-	if e.Mishap == decidePanics {
+	if e.InjectedFailure == decidePanics {
 		panic(decidePanics)
 	}
-	if balance := a.Balance + e.Count; balance < 0 || balance > mostBalance {
+	if balance := a.Balance + e.Count; balance < 0 || balance > maxBalance {
 		return posting{}, errDeclined
 	}
-	return posting{Body: e.Body, Amount: e.Count, Before: a, Once: e.Once, Panics: e.Mishap == applyPanics}, nil
+	return posting{Body: e.Body, Amount: e.Count, Before: a, Once: e.IdempotencyKey, Panics: e.InjectedFailure == applyPanics}, nil
 }
 
 // busyAccount returns the account that gets half of the commands. It lives long enough for snapshots.
@@ -92,10 +93,10 @@ func nextCommand(body string) entry {
 	if rand.IntN(5) == 0 { // all processes send this request id, now or up to 10 s later
 		at = at.Add(-[]time.Duration{0, rand.N(10 * time.Second)}[rand.IntN(2)]).Truncate(250 * time.Millisecond)
 		e.Key = fmt.Sprint("account-", at.Unix()/2%1000)
-		e.Once = fmt.Sprint("request-", at.UnixMilli())
+		e.IdempotencyKey = fmt.Sprint("request-", at.UnixMilli())
 	}
 	if rand.IntN(15) == 0 {
-		e.Mishap = []string{decidePanics, applyPanics, givesUp}[rand.IntN(3)]
+		e.InjectedFailure = []string{decidePanics, applyPanics, givesUp}[rand.IntN(3)]
 	}
 	return e
 }
@@ -131,17 +132,17 @@ func (w *worker) runLedger(ctx context.Context) {
 
 // command sends a command. It is recorded first, because the process may not see the reply.
 func (w *worker) command(ctx context.Context, e entry) {
-	patience := 10 * time.Second
-	if e.Mishap == givesUp {
-		patience = rand.N(2 * time.Millisecond)
+	timeout := 10 * time.Second
+	if e.InjectedFailure == givesUp {
+		timeout = rand.N(2 * time.Millisecond)
 	}
 	e.What, e.Began = requested, now()
-	w.say(e)
-	call, cancel := context.WithTimeout(ctx, patience)
+	w.report(e)
+	call, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	e = w.sys.command(call, e)
 	e.What = appended
-	w.say(e)
+	w.report(e)
 }
 
 // inspect reads the state of an account.
@@ -149,7 +150,7 @@ func (w *worker) inspect(ctx context.Context, e entry) {
 	call, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	e.What, e.Stream, e.Began = inspected, ledgerStream, now()
-	w.say(w.sys.inspect(call, e))
+	w.report(w.sys.inspect(call, e))
 }
 
 // eraseAccounts erases an account that is in use, again and again. After ctx has ended, it erases one more.

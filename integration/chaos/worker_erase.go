@@ -56,13 +56,13 @@ func (w *worker) eraseKeys(ctx context.Context) {
 
 // erase repeats the erasure of a key until it succeeds, as the manual says.
 func (w *worker) erase(ctx context.Context, stream, key string) {
-	w.say(entry{What: erasing, Stream: stream, Key: key})
+	w.report(entry{What: erasing, Stream: stream, Key: key})
 	var began int64
-	w.repeat(ctx, "erase", func(ctx context.Context) error {
+	w.retry(ctx, "erase", func(ctx context.Context) error {
 		began = now()
 		return w.sys.erase(ctx, stream, key)
 	})
-	w.say(entry{What: erased, Stream: stream, Key: key, Began: began})
+	w.report(entry{What: erased, Stream: stream, Key: key, Began: began})
 }
 
 // backUp makes a backup. It reports the records of keyedStream in it, and the written records whose
@@ -82,14 +82,14 @@ func (w *worker) backUp(ctx context.Context, written []record, n int) {
 			found.Records = append(found.Records, r)
 		}
 	}
-	w.say(outcome(found, err))
+	w.report(outcome(found, err))
 	if err != nil {
 		return
 	}
 	errOld := os.RemoveAll(w.Backup)
 	e, err := unpack(ctx, tar, w.Backup)
 	e.What, e.Stream, e.Began = backedUp, keyedStream, began
-	w.say(outcome(e, errors.Join(errOld, err)))
+	w.report(outcome(e, errors.Join(errOld, err)))
 }
 
 // followPrivate keeps a follower connected, so that the process has recent records in its memory.

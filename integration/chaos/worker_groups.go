@@ -7,12 +7,12 @@ import (
 
 // This file is the work on what the archive keeps of groups: positions and pauses.
 
-// sayPositions reports the positions that the archive has.
-func (w *worker) sayPositions(ctx context.Context) {
+// reportPositions reports the positions that the archive has.
+func (w *worker) reportPositions(ctx context.Context) {
 	for _, stream := range []string{"", keyedStream, briefStream, ledgerStream} {
-		positions, _ := w.sys.positions(ctx, stream) // positionsAreTrue judges a lack of them
+		positions, _ := w.sys.positions(ctx, stream) // positionsAreTrue checks a lack of them
 		for _, e := range positions {
-			w.say(e)
+			w.report(e)
 		}
 	}
 }
@@ -22,8 +22,8 @@ func (w *worker) pauseGroup(ctx context.Context) {
 	if w.By != owner(w.By)+".1" {
 		return
 	}
-	w.repeat(ctx, "pause", w.sys.pause)
-	w.say(entry{What: paused, Stream: keyedStream, Group: pausedGroup})
+	w.retry(ctx, "pause", w.sys.pause)
+	w.report(entry{What: paused, Stream: keyedStream, Group: pausedGroup})
 }
 
 // resumeGroup ends the pause, if that is the job of this worker.
@@ -31,12 +31,12 @@ func (w *worker) resumeGroup(ctx context.Context) {
 	if !w.Erase {
 		return
 	}
-	w.say(entry{What: resuming, Stream: keyedStream, Group: pausedGroup})
-	w.repeat(ctx, "resume", w.sys.resume)
+	w.report(entry{What: resuming, Stream: keyedStream, Group: pausedGroup})
+	w.retry(ctx, "resume", w.sys.resume)
 }
 
-// repeat makes a call until it succeeds, or ctx ends.
-func (w *worker) repeat(ctx context.Context, name string, f func(context.Context) error) {
+// retry makes a call until it succeeds, or ctx ends.
+func (w *worker) retry(ctx context.Context, name string, f func(context.Context) error) {
 	for ; ctx.Err() == nil; pause(ctx, 300*time.Millisecond) {
 		call, cancel := context.WithTimeout(ctx, 20*time.Second)
 		err := f(call)
@@ -44,6 +44,6 @@ func (w *worker) repeat(ctx context.Context, name string, f func(context.Context
 		if err == nil {
 			return
 		}
-		w.say(entry{What: noted, Text: name + ": " + err.Error()})
+		w.report(entry{What: noted, Text: name + ": " + err.Error()})
 	}
 }

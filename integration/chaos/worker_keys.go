@@ -51,8 +51,8 @@ func (w *worker) race(ctx context.Context, caller int) {
 		case n%4 == 2:
 			e.Key = freeKey(n)
 		case w.Archive != "":
-			e.Guarded, e.After = true, last[e.Key]
-		case rand.IntN(20) > 0: // or else an append without a guard joins the race
+			e.Conditional, e.After = true, last[e.Key]
+		case rand.IntN(20) > 0: // or else an append without a precondition joins the race
 			continue
 		}
 		reply := w.request(calls, e)
@@ -66,14 +66,14 @@ func (w *worker) race(ctx context.Context, caller int) {
 	}
 }
 
-// idempotent returns a request with the idempotency key of round n, which all processes send. Or it repeats one of
-// the last 6 seconds, or of the last 30. One repeat in five has other records.
+// idempotent gives a request the idempotency key of round n, which all processes use, or of a round
+// up to 30 seconds earlier. One in five of those retries has different records.
 func idempotent(e entry, n int64) entry {
 	back := []int64{0, 0, 1 + rand.Int64N(10), 1 + rand.Int64N(50)}[rand.IntN(4)]
 	n -= 4 * back
 	e.Key, e.Count = freeKey(n), 1+int(n%3)
-	e.Once = fmt.Sprint("once-", n)
-	e.Payload = e.Once
+	e.IdempotencyKey = fmt.Sprint("once-", n)
+	e.Payload = e.IdempotencyKey
 	if back > 0 && rand.IntN(5) == 0 {
 		e.Payload += "-other"
 	}
@@ -83,11 +83,11 @@ func idempotent(e entry, n int64) entry {
 // request sends an atomic append. It is recorded first, because the process may not see the reply.
 func (w *worker) request(ctx context.Context, e entry) entry {
 	e.What, e.Began = requested, now()
-	w.say(e)
+	w.report(e)
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	e = w.resolved(ctx, w.sys.appendAtomic(call, e))
-	w.sayOutcome(e)
+	w.reportOutcome(e)
 	return e
 }
 
@@ -100,7 +100,7 @@ func (w *worker) handleInOrder(ctx context.Context, r record, attempts int) (err
 	} else if isPoison(r.Body) {
 		err = errPoison
 	}
-	w.say(e)
+	w.report(e)
 	return err
 }
 
@@ -138,20 +138,20 @@ func (w *worker) readKeys(ctx context.Context) {
 	}
 }
 
-// watchArchive reports the watermarks and the positions of all streams, also while Redis is away.
+// watchArchive reports the watermarks and the positions of all streams, even while Redis is unavailable.
 func (w *worker) watchArchive(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
-		w.sayMarks(call, w.sys)
-		w.sayPositions(call)
+		w.reportWatermarks(call, w.sys)
+		w.reportPositions(call)
 		cancel()
 	}
 }
 
-func (w *worker) sayMarks(ctx context.Context, sys *system) {
+func (w *worker) reportWatermarks(ctx context.Context, sys *system) {
 	for _, stream := range archivedStreams {
 		if mark, err := sys.mark(ctx, stream); err == nil {
-			w.say(mark)
+			w.report(mark)
 		}
 	}
 }

@@ -221,7 +221,7 @@ func findInConsole(t *testing.T, url string) {
 		`document.querySelector("dialog .json")?.innerText.includes('note: "<b>a, \\"b\\": {c}</b>"\nn: 18446744073709551615\nnone: []')`,
 	} {
 		if _, err := page.Until(step, time.Minute); err != nil {
-			t.Fatal(err, page.Faults())
+			t.Fatal(err, page.Errors())
 		}
 	}
 }

@@ -185,7 +185,7 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	d.stop()
 	ids = append(ids, d.append(20)...)
 	for _, tab := range tabs {
-		wait.For(t, "the page gets the proxy's error", func() bool { return eventStreams(tab.Faults()) > 0 })
+		wait.For(t, "the page gets the proxy's error", func() bool { return eventStreams(tab.Errors()) > 0 })
 	}
 	d.start()
 	ids = append(ids, d.append(20)...)

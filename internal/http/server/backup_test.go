@@ -193,7 +193,7 @@ func TestAServerDoesNotStartWithoutTheBucketOfItsOlderRecords(t *testing.T) {
 			}
 		}
 	}
-	s3.Fail(s3test.Away)
+	s3.Fail(s3test.Unavailable)
 	start(t, Config{Redis: redis, Archive: Archive{File: file, Bucket: s3.URL}, Streams: []Stream{{Name: "a/b"}}})
 }
 

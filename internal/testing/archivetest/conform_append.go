@@ -31,13 +31,13 @@ func (c *conform) appendMoves() {
 	c.wantRecords(slices.Concat(Records(1, 4), Records(40, 45)))
 }
 
-func (c *conform) repeatedAppend() {
+func (c *conform) duplicateAppend() {
 	c.append(evtid.ID{}, Records(1, 3))
 	c.append(evtid.ID{}, Records(1, 3))
 	c.wantRecords(Records(1, 3))
 	c.append(ID(3), Records(4, 5))
 	c.append(ID(3), Records(4, 5))
-	// A reply may be lost for long: others have archived meanwhile.
+	// A retry can arrive after other appends have succeeded.
 	c.append(evtid.ID{}, Records(1, 3))
 	c.append(ID(5), Records(6, 6))
 	c.append(ID(3), Records(4, 5))
@@ -191,8 +191,8 @@ func (c *conform) recordsReturn() {
 	c.wantRecords(want)
 }
 
-// large appends the largest records there are, in one run of several MiB, and
-// some that are too large.
+// large appends several MiB that include records of the maximum size, and checks that larger
+// records are rejected.
 func (c *conform) large() {
 	body := strings.Repeat("0123456789abcdef", evtlog.MaxRecordBytes/16)
 	most := make([]evtlog.Field, evtlog.MaxFields)
@@ -219,7 +219,7 @@ func (c *conform) large() {
 	c.wantWatermark(w)
 }
 
-// edgeIDs appends the first id there is, which is not the zero ID, and the last.
+// edgeIDs appends the lowest and the highest valid ID.
 func (c *conform) edgeIDs() {
 	first, last := evtid.ID{}.Next(), evtid.Max
 	want := []evtlog.Record{{ID: first, Fields: Records(1, 1)[0].Fields}, {ID: first.Next()}, {ID: last.Prev()}, {ID: last}}
@@ -260,7 +260,7 @@ func (c *conform) race(prev evtid.ID, rivals, base int) (winners [][]evtlog.Reco
 	start := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range rivals {
-		// Equal ids, different content, different lengths.
+		// Equal IDs, different content, different lengths.
 		batches[i] = Records(base, base+i)
 		batches[i][0].Fields[0].Value = "rival " + strconv.Itoa(i)
 		wg.Go(func() {

@@ -39,7 +39,8 @@ func (c *conform) drop(to archive.Floor, keys ...archive.KeySpan) {
 	}
 }
 
-// wantEnd fails the test unless r has the records, which are given in ascending order, and then ends so.
+// wantEnd fails the test unless a read of r returns want, which is in ascending order, and then the
+// error that end describes.
 func (c *conform) wantEnd(r archive.Range, want []evtlog.Record, end string) {
 	c.Helper()
 	got, err := c.read(c.ctx, c.stream, r)

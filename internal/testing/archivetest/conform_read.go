@@ -117,7 +117,7 @@ func (c *conform) atLeastWaits() {
 		got, err := c.read(c.ctx, c.stream, archive.Range{After: ID(2), AtLeast: ID(5)})
 		done <- reply{got, err}
 	}()
-	// One that does not reach it, one that does.
+	// Only the second append reaches AtLeast.
 	w = c.append(w, Records(4, 4))
 	c.append(w, Records(5, 6))
 	select {

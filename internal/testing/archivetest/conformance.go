@@ -19,10 +19,9 @@ import (
 // of a slow machine or network. No check takes that long if the archive works.
 const timeout = 60 * time.Second
 
-// Conformance runs the contract of archive.Archive. open is called for each check;
-// it may return the same archive each time, as every check works on streams of
-// its own, which must not exist before. The archive must be left alone, and must
-// not fail, while a check runs.
+// Conformance tests that an archive satisfies the contract of archive.Archive. open is called for
+// each check and may return the same archive every time, because each check uses new streams. Do
+// not inject faults while it runs.
 func Conformance(t *testing.T, open func(t *testing.T) archive.Archive) {
 	for _, check := range checks() {
 		t.Run(check.name, func(t *testing.T) { check.on(t, open(t), timeout) })
@@ -39,7 +38,7 @@ func checks() []check {
 	return []check{
 		{"empty archive", (*conform).emptyArchive},
 		{"append moves the watermark", (*conform).appendMoves},
-		{"repeated append replies as it did", (*conform).repeatedAppend},
+		{"repeated append replies as it did", (*conform).duplicateAppend},
 		{"another append on the same watermark conflicts", (*conform).differentAppend},
 		{"no part of a conflicting append extends another history", (*conform).divergedHistory},
 		{"wrong watermark conflicts", (*conform).conflict},
@@ -93,8 +92,8 @@ type conform struct {
 	suffix string
 }
 
-// ID returns the id of the n-th record that Records makes, n > 0. There are other ids between
-// two of them.
+// ID returns the ID of the nth record of [Records], for n > 0. Consecutive records do not have
+// consecutive IDs.
 func ID(n int) evtid.ID {
 	id, err := evtid.Make(evtid.EpochMillis+int64(n), 7, 0)
 	if err != nil {

@@ -26,10 +26,9 @@ const (
 
 var _ logreader.Live = (*MemoryLive)(nil)
 
-// MemoryLive is a logreader.Live in memory: one stream and its published watermark, with
-// the rules of the server. Ids only rise, a trim removes the oldest records, the top
-// survives every trim, and the watermark never goes back. The zero value is an absent
-// stream. It is safe for concurrent use.
+// MemoryLive is a fake Redis stream that implements logreader.Live. As in Redis, IDs only increase,
+// a trim removes the oldest records but keeps the last ID, and the published watermark never
+// decreases. The zero value is a stream that does not exist. It is safe for concurrent use.
 type MemoryLive struct {
 	hooked
 	mu        sync.Mutex
@@ -40,7 +39,7 @@ type MemoryLive struct {
 	restarts  int64
 }
 
-// Append adds records at the end. The first id that is not above the top is
+// Append adds records at the end. The first ID that is not above the top is
 // evtlog.ErrNonMonotonic; the records before it stay.
 func (l *MemoryLive) Append(records ...evtlog.Record) error {
 	l.mu.Lock()

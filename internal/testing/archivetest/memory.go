@@ -1,7 +1,6 @@
-// Package archivetest helps to test archives and what is built on them: an
-// archive and a live stream in memory, with hooks that put faults and other
-// clients between their steps, and Conformance, the contract of archive.Archive
-// as a suite that every implementation passes.
+// Package archivetest provides test support for archives. [Conformance] is the suite that every
+// implementation of archive.Archive must pass. [Memory] and [MemoryLive] are in-memory fakes of an
+// archive and a Redis stream, with hooks that let a test inject faults between their steps.
 package archivetest
 
 import (
@@ -79,14 +78,14 @@ var _ archive.Archive = (*Memory)(nil)
 type Memory struct {
 	hooked
 	mu      sync.Mutex
-	volumes map[evtlog.StreamName]volume
+	streams map[evtlog.StreamName]memoryStream
 	// moved is closed and replaced at each append.
 	moved chan struct{}
 }
 
-// volume is one stream. Records and appends are only ever appended to, so a
-// prefix that was handed out stays valid.
-type volume struct {
+// memoryStream holds one stream. Its slices are append-only, so a copy remains a consistent
+// snapshot.
+type memoryStream struct {
 	records []evtlog.Record
 	// appends holds how many records there were after each append.
 	appends []int
@@ -97,7 +96,7 @@ type volume struct {
 
 // NewMemory returns an empty archive.
 func NewMemory() *Memory {
-	return &Memory{volumes: map[evtlog.StreamName]volume{}, moved: make(chan struct{})}
+	return &Memory{streams: map[evtlog.StreamName]memoryStream{}, moved: make(chan struct{})}
 }
 
 // Append implements archive.Archive.
@@ -121,10 +120,10 @@ func (m *Memory) Append(ctx context.Context, stream evtlog.StreamName, prev evti
 func (m *Memory) append(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	v := m.volumes[stream]
+	v := m.streams[stream]
 	last := records[len(records)-1].ID
 	switch w := v.watermark(); {
-	case v.done(prev, records):
+	case v.isDuplicate(prev, records):
 		return last, nil
 	case w != prev:
 		return evtid.ID{}, &archive.ConflictError{Stream: stream, Prev: prev, Watermark: w}
@@ -137,8 +136,8 @@ func (m *Memory) append(stream evtlog.StreamName, prev evtid.ID, records []evtlo
 	return last, nil
 }
 
-func (m *Memory) store(stream evtlog.StreamName, v volume) {
-	m.volumes[stream] = v
+func (m *Memory) store(stream evtlog.StreamName, v memoryStream) {
+	m.streams[stream] = v
 	close(m.moved)
 	m.moved = make(chan struct{})
 }
@@ -153,7 +152,7 @@ func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	v := m.volumes[stream]
+	v := m.streams[stream]
 	raised, ok := tier.RaiseFloor(v.floor, to, v.watermark())
 	if !ok {
 		return tier.FloorConflict(stream, to, v.watermark())
@@ -208,7 +207,7 @@ func spansOf(parts []archive.Range) (spans []archive.Span) {
 	return spans
 }
 
-func (v volume) spans(key string) []archive.Span {
+func (v memoryStream) spans(key string) []archive.Span {
 	if key == "" {
 		return nil
 	}
@@ -226,8 +225,8 @@ func (v volume) spans(key string) []archive.Span {
 	return spansOf(tier.Narrow(archive.Range{After: v.floor.Deleted, To: evtid.Max}, tier.Union(spans)))
 }
 
-// done reports whether this very append has been done before.
-func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
+// isDuplicate reports whether exactly this append has been applied before.
+func (v memoryStream) isDuplicate(prev evtid.ID, records []evtlog.Record) bool {
 	from := v.above(prev)
 	i := sort.SearchInts(v.appends, from+1)
 	if i == len(v.appends) || v.appends[i] != from+len(records) {
@@ -239,7 +238,7 @@ func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
 	return slices.EqualFunc(v.records[from:v.appends[i]], records, equal)
 }
 
-func (v volume) watermark() evtid.ID {
+func (v memoryStream) watermark() evtid.ID {
 	if len(v.records) == 0 {
 		return tier.FloorEnd(v.floor)
 	}
@@ -247,7 +246,7 @@ func (v volume) watermark() evtid.ID {
 }
 
 // above returns the index of the first record above id.
-func (v volume) above(id evtid.ID) int {
+func (v memoryStream) above(id evtid.ID) int {
 	return sort.Search(len(v.records), func(i int) bool { return id.Less(v.records[i].ID) })
 }
 
@@ -258,16 +257,16 @@ func (m *Memory) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.volumes[stream].watermark(), nil
+	return m.streams[stream].watermark(), nil
 }
 
 // stateFunc returns a stream as it is now, and a channel that is closed when it may have changed.
-type stateFunc func(evtlog.StreamName) (volume, <-chan struct{})
+type stateFunc func(evtlog.StreamName) (memoryStream, <-chan struct{})
 
-func (m *Memory) state(stream evtlog.StreamName) (volume, <-chan struct{}) {
+func (m *Memory) state(stream evtlog.StreamName) (memoryStream, <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.volumes[stream], m.moved
+	return m.streams[stream], m.moved
 }
 
 // Read implements archive.Archive.
@@ -303,7 +302,7 @@ func (h *hooked) read(ctx context.Context, stream evtlog.StreamName, r archive.R
 	}
 }
 
-func await(ctx context.Context, stream evtlog.StreamName, atLeast evtid.ID, state stateFunc) (volume, error) {
+func await(ctx context.Context, stream evtlog.StreamName, atLeast evtid.ID, state stateFunc) (memoryStream, error) {
 	for {
 		v, moved := state(stream)
 		w := v.watermark()
@@ -313,13 +312,13 @@ func await(ctx context.Context, stream evtlog.StreamName, atLeast evtid.ID, stat
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return volume{}, fmt.Errorf("archivetest: %w: waited for %s but the watermark is %q: %w", archive.ErrBehind, atLeast, w, ctx.Err())
+			return memoryStream{}, fmt.Errorf("archivetest: %w: waited for %s but the watermark is %q: %w", archive.ErrBehind, atLeast, w, ctx.Err())
 		}
 	}
 }
 
 // span returns the records of r, in the order of r, and the error that follows them.
-func (v volume) span(stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, end error) {
+func (v memoryStream) span(stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, end error) {
 	r.To = cmp.Or(r.To, v.watermark())
 	parts, end := tier.PlanRead(stream, v.floor, v.spans(r.Key), r)
 	for _, p := range parts {
@@ -366,7 +365,7 @@ func NewFollower(leader *Memory) *Follower {
 	return &Follower{Memory: leader, applied: map[evtlog.StreamName]evtid.ID{}, moved: make(chan struct{})}
 }
 
-// Apply applies the leader's records of stream up to and including the id through, and
+// Apply applies the leader's records of stream up to and including the ID through, and
 // notifies the reads that wait for them. It never goes back.
 func (f *Follower) Apply(stream evtlog.StreamName, through evtid.ID) {
 	f.mu.Lock()
@@ -383,7 +382,7 @@ func (f *Follower) Read(ctx context.Context, stream evtlog.StreamName, r archive
 	return f.Memory.read(ctx, stream, r, f.state)
 }
 
-func (f *Follower) state(stream evtlog.StreamName) (volume, <-chan struct{}) {
+func (f *Follower) state(stream evtlog.StreamName) (memoryStream, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	v, _ := f.Memory.state(stream)

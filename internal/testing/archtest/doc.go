@@ -1,4 +1,3 @@
-// Package archtest holds the tests of the repository's shape: forbidden links between packages,
-// the rules for plain code and for files, and the listing of the public API. It has no code of
-// its own.
+// Package archtest tests the structure of the repository: the allowed imports between packages, the
+// coding rules, and the listing of the public API. It contains only tests.
 package archtest

@@ -7,9 +7,9 @@ import _ "embed"
 //go:embed axe.min.js
 var axe string
 
-// Barriers returns what keeps people with a disability from using the page: the serious
-// and critical findings of axe-core, with the elements they are about.
-func (p *Page) Barriers() ([]string, error) {
+// AccessibilityViolations returns the serious and critical findings of axe-core for the page, with
+// the affected elements.
+func (p *Page) AccessibilityViolations() ([]string, error) {
 	if loaded, err := Eval[bool](p, `"axe" in window`); err != nil {
 		return nil, err
 	} else if !loaded {

@@ -51,7 +51,7 @@ func Start(ctx context.Context) (*Browser, error) {
 // Close ends the browser with all its pages.
 func (b *Browser) Close() { b.stop() }
 
-// View is how a page is displayed. Nothing moves by itself, so that targets hold still.
+// View is the size, in CSS pixels, and the colour scheme of a page. Animations are always disabled.
 type View struct {
 	Width, Height int64
 	Dark          bool
@@ -70,7 +70,7 @@ type Page struct {
 // Open opens a page and waits until it is loaded.
 func (b *Browser) Open(url string, v View) (*Page, error) {
 	p := &Page{}
-	p.ctx, p.close = chromedp.NewContext(b.ctx, chromedp.WithListener(p.hear))
+	p.ctx, p.close = chromedp.NewContext(b.ctx, chromedp.WithListener(p.recordEvent))
 	err := p.SetView(v)
 	if err == nil {
 		err = p.Go(url)
@@ -100,8 +100,8 @@ func (p *Page) SetView(v View) error {
 	return err
 }
 
-// hear notes what the page asks for, and what the browser complains of.
-func (p *Page) hear(event any) {
+// recordEvent records the page's requests and the browser's errors.
+func (p *Page) recordEvent(event any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch e := event.(type) {
@@ -127,9 +127,9 @@ func (p *Page) Requests() []string {
 	return slices.Clone(p.requests)
 }
 
-// Faults returns what the browser has reported as an error: exceptions, rejections by the
+// Errors returns what the browser has reported as an error: exceptions, rejections by the
 // page's policy, failed requests.
-func (p *Page) Faults() []string {
+func (p *Page) Errors() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.faults)
@@ -170,7 +170,7 @@ func (p *Page) Until(expression string, within time.Duration) (time.Duration, er
 	}
 }
 
-// Keys for Press that are no letters.
+// These constants are special keys for Press.
 const (
 	Tab       = kb.Tab
 	Enter     = kb.Enter
@@ -192,7 +192,7 @@ func (p *Page) Drag(fromX, fromY, toX, toY float64) error {
 	)
 }
 
-// Memory returns what the scripts of the page keep, in MB, after a collection of garbage.
+// Memory returns the size of the page's JavaScript heap in MiB, after a garbage collection.
 func (p *Page) Memory() (float64, error) {
 	if _, err := chromedp.Call(p.ctx, heapprofiler.CollectGarbage, cdp.Empty{}); err != nil {
 		return 0, err
@@ -201,5 +201,5 @@ func (p *Page) Memory() (float64, error) {
 	return usage.UsedSize / (1 << 20), err
 }
 
-// Picture returns what is in view, as a PNG.
-func (p *Page) Picture() ([]byte, error) { return chromedp.Run(p.ctx, chromedp.CaptureScreenshot()) }
+// Screenshot returns the visible area as a PNG image.
+func (p *Page) Screenshot() ([]byte, error) { return chromedp.Run(p.ctx, chromedp.CaptureScreenshot()) }

@@ -23,11 +23,11 @@ type BackwardOrder struct {
 
 // backwardState is the whole system.
 type backwardState struct {
-	seam
+	storage
 	pc uint8
 	// The window is after < n <= to, read in pages of size.
 	after, to, size uint8
-	// high is the id above which everything was read, known the highest watermark that the
+	// high is the ID above which everything was read, known the highest watermark that the
 	// reader has learned.
 	high, known uint8
 	proof       proof
@@ -84,9 +84,9 @@ func (o BackwardOrder) step(s backwardState, step Step[backwardState]) {
 	if s.pc == ended || s.broken != 0 {
 		return
 	}
-	s.seam.next(func(e seam, words ...any) {
+	s.storage.next(func(e storage, words ...any) {
 		next := s
-		next.seam = e
+		next.storage = e
 		step(next, words...)
 	})
 	next := s

@@ -39,12 +39,12 @@ const (
 
 // forwardState is the whole system.
 type forwardState struct {
-	seam
+	storage
 	pc uint8
 	// The window is after < n <= to, read in pages of size.
 	after, to, size uint8
 	cursor, known   uint8
-	// out is the id up to which the window was yielded.
+	// out is the ID up to which the window was yielded.
 	out uint8
 	// pinned is the newest record at the beginning of a read with an open window, and 0
 	// for other windows.
@@ -107,15 +107,15 @@ func Forward(order ForwardOrder) Model[forwardState] {
 }
 
 // windows are the windows that are read; 0 is an open end.
-var windows = [][2]uint8{{0, 0}, {1, 0}, {0, 2}, {0, seamRecords}, {1, 3}}
+var windows = [][2]uint8{{0, 0}, {1, 0}, {0, 2}, {0, modelRecords}, {1, 3}}
 
 func (o ForwardOrder) next(s forwardState, step Step[forwardState]) {
 	if s.pc == ended || s.broken != 0 {
 		return
 	}
-	s.seam.next(func(e seam, words ...any) {
+	s.storage.next(func(e storage, words ...any) {
 		next := s
-		next.seam = e
+		next.storage = e
 		step(next, words...)
 	})
 	if o.PublishedGoesBack && s.published > 1 {
@@ -164,7 +164,7 @@ func (o ForwardOrder) start(s forwardState, window [2]uint8, size, known uint8, 
 	if s.to == 0 {
 		s.to, s.pinned = s.top, s.top
 		if o.NoPin {
-			s.to = seamRecords
+			s.to = modelRecords
 		}
 	}
 	s.cursor, s.out, s.seen = s.after, s.after, s.top

@@ -1,9 +1,9 @@
-// Package faultproxy puts a faulty network between a test and a Redis server: it
-// cuts connections at a byte, swallows replies, delays, goes silent, and counts
-// connections.
+// Package faultproxy is a TCP proxy that injects network faults between a test and a Redis server.
+// It can close a connection after a given number of bytes, drop or delay replies, and block all
+// traffic.
 //
-// Faults are armed while the proxy runs and count from that moment, over all
-// connections together; a test that arms one keeps the other connections quiet.
+// A fault takes effect when its method is called. Bytes and replies are counted across all
+// connections, so keep the other connections idle if the fault must hit a particular one.
 package faultproxy
 
 import (
@@ -60,7 +60,7 @@ func Start(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Listen is Start for a program that is no test: it listens until Close.
+// Listen is like Start for use outside of a test. The proxy runs until Close is called.
 func Listen(target string) (*Proxy, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -75,8 +75,7 @@ func Listen(target string) (*Proxy, error) {
 	return p, nil
 }
 
-// StartRaw is Start in front of a server of another protocol. A reply is then
-// whatever arrives at once, which is what Swallow counts.
+// StartRaw is like Start for a protocol other than RESP. See [Proxy.Raw].
 func StartRaw(t testing.TB, target string) *Proxy {
 	t.Helper()
 	p := Start(t, target)
@@ -84,8 +83,8 @@ func StartRaw(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Raw makes new connections carry any protocol: a reply is then whatever arrives
-// at once.
+// Raw makes new connections treat the result of each network read as one reply, instead of parsing
+// RESP.
 func (p *Proxy) Raw() { p.set(func() { p.raw = true }) }
 
 // URL returns the redis:// URL of database 0 through the proxy.
@@ -165,7 +164,7 @@ func (p *Proxy) Refuse(on bool) { p.set(func() { p.refusing = on }) }
 // address does.
 func (p *Proxy) Retarget(target string) { p.set(func() { p.target = target }) }
 
-// Heal disarms every fault.
+// Heal ends all faults except Rewrite.
 func (p *Proxy) Heal() {
 	p.set(func() {
 		p.requestsLeft, p.repliesLeft = noLimit, noLimit
@@ -244,8 +243,12 @@ func (c *pipe) requests() {
 	buf := make([]byte, 64<<10)
 	for late := false; !late; { // after a postponed request, its reply ends the connection
 		n, err := c.client.Read(buf)
-		late = err == nil && c.awaitTurn(buf[:n])
-		if err != nil || !c.forward(c.server, buf[:n], &c.p.requestsLeft) {
+		if err != nil {
+			c.close()
+			return
+		}
+		late = c.awaitTurn(buf[:n])
+		if !c.forward(c.server, buf[:n], &c.p.requestsLeft) {
 			c.close()
 			return
 		}

@@ -29,8 +29,9 @@ func Address() (string, error) {
 	return "", fmt.Errorf("find a free port: %w", failed)
 }
 
-// claim binds the UDP port of the same number as a lock, and checks that the TCP port is free.
-// It dials to check: a listener would live on for a moment in a child that is being started.
+// claim locks a port by binding the UDP port with the same number, and checks that the TCP port is
+// free. It checks by dialling, because a child process that is being forked could briefly inherit a
+// listener.
 func claim(address string) error {
 	lock, err := net.ListenPacket("udp", address)
 	if err != nil {

@@ -113,7 +113,7 @@ func (c *Cluster) Owner(t testing.TB, slot int) (owner, replica *Server) {
 	return owner, replica
 }
 
-// slotOwner reads the id of a slot's owner out of CLUSTER NODES.
+// slotOwner reads the ID of a slot's owner out of CLUSTER NODES.
 func slotOwner(nodes string, slot int) string {
 	for line := range strings.Lines(nodes) {
 		words := strings.Fields(line)
@@ -154,15 +154,16 @@ func (c *Cluster) MoveSlot(t testing.TB, slot int, to *Server, between func()) {
 	}
 }
 
-// Watched is a primary with two replicas and three sentinels. Its name there is "main".
-type Watched struct {
+// SentinelGroup is a primary named "main", with two replicas and three sentinels.
+type SentinelGroup struct {
 	Servers, Sentinels []*Server
 }
 
-// StartSentinels starts them. A primary that does not reply for a second is replaced.
-func StartSentinels(t testing.TB) *Watched {
+// StartSentinels starts a SentinelGroup. The sentinels replace a primary that does not reply for a
+// second.
+func StartSentinels(t testing.TB) *SentinelGroup {
 	t.Helper()
-	w := &Watched{Servers: []*Server{Start(t)}}
+	w := &SentinelGroup{Servers: []*Server{Start(t)}}
 	host, port, _ := net.SplitHostPort(w.Servers[0].Addr)
 	for range 2 {
 		w.Servers = append(w.Servers, Start(t, "--replicaof", host+" "+port))
@@ -186,7 +187,7 @@ func StartSentinels(t testing.TB) *Watched {
 }
 
 // URL names the sentinels.
-func (w *Watched) URL() string {
+func (w *SentinelGroup) URL() string {
 	var hosts []string
 	for _, s := range w.Sentinels {
 		hosts = append(hosts, s.Addr)
@@ -195,7 +196,7 @@ func (w *Watched) URL() string {
 }
 
 // Primary returns the server that the first sentinel names.
-func (w *Watched) Primary() *Server {
+func (w *SentinelGroup) Primary() *Server {
 	at := w.Sentinels[0].List("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
 	for _, s := range w.Servers {
 		if len(at) == 2 && s.Addr == net.JoinHostPort(at[0], at[1]) {

@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
-// Feature is something that Redis has and the stand-in, by its nature, lacks.
+// Feature is a capability of Redis that the in-process Redis deliberately lacks.
 type Feature string
 
-// The features. A difference that a user of embedded.Start can meet is a fault, and no feature.
+// Add a feature only for a difference that users of embedded.Start cannot observe. Any other
+// difference is a bug.
 const (
 	Persistence Feature = "persistence"
 	Replication Feature = "replicas, sentinels or a cluster"
@@ -19,13 +20,13 @@ const (
 	Administration Feature = "commands or settings that evtlog does not use"
 )
 
-// Needs skips t on the stand-in. Most tests need not call it: the arguments of [Start] and the commands
-// of [Server.Do] and [Server.List] declare their features. A test that starts goroutines before such a
-// command calls Needs first, so that they do not outlive it.
+// Needs skips t on the in-process Redis. Most tests need not call it: the arguments of [Start] and
+// the commands of [Server.Do] and [Server.List] declare their features. A test that starts
+// goroutines before such a command calls Needs first, so that they do not outlive it.
 func Needs(t testing.TB, feature Feature) {
 	t.Helper()
 	if OnInProcessRedis() {
-		t.Skipf("the stand-in lacks %s", feature)
+		t.Skipf("the in-process Redis lacks %s", feature)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package redistest starts a real redis-server for a test: on a free port, with
 // its own directory, killed and removed at the end. The variable EVTLOG_REDIS_SERVER
-// chooses another program, such as valkey-server, or with the value "in-process" the stand-in.
+// chooses another program, such as valkey-server, or with the value "in-process" the in-process Redis.
 package redistest
 
 import (
@@ -160,9 +160,9 @@ func (s *Server) Running() bool {
 	return s.proc != nil
 }
 
-// Do sends one command over a connection of its own and returns the reply: the text of a
-// bulk string, or the first line, which is "*3" for a list of three. It is for set-up and faults, where using the library under
-// test would prove nothing.
+// Do sends one command on a new connection, without using the library under test. It returns the
+// text of a bulk string, or the first line of any other reply, such as "*3" for an array of three
+// elements.
 func (s *Server) Do(words ...string) string {
 	s.t.Helper()
 	needsFor(s.t, strings.Join(words, " "))
@@ -173,7 +173,8 @@ func (s *Server) Do(words ...string) string {
 	return reply
 }
 
-// List is Do for a reply that is a list. Lists inside it come as "".
+// List is like Do, but returns the elements of an array. A nested array is represented by its first
+// line.
 func (s *Server) List(words ...string) []string {
 	s.t.Helper()
 	needsFor(s.t, strings.Join(words, " "))

@@ -1,4 +1,5 @@
-// Package s3test is an S3 server in the process, gofakes3, which counts requests and can fail.
+// Package s3test runs a fake S3 server (gofakes3) inside a test. The server counts requests and can
+// inject faults.
 package s3test
 
 import (
@@ -12,11 +13,12 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 )
 
-// A Fault sees each request first, and reports whether it has replied.
+// A Fault is called before each request is served. It returns true if it has written the response
+// itself.
 type Fault func(http.ResponseWriter, *http.Request) bool
 
-// Away breaks each connection.
-func Away(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) }
+// Unavailable is a Fault that aborts every connection.
+func Unavailable(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) }
 
 // Denied replies as S3 does to wrong credentials.
 func Denied(w http.ResponseWriter, _ *http.Request) bool {

@@ -95,7 +95,7 @@ func visit(server *exec.Cmd, prefix string, take func(url string) error) (err er
 
 // save writes the picture of a page.
 func save(page *browser.Page, file string) error {
-	png, err := page.Picture()
+	png, err := page.Screenshot()
 	if err != nil {
 		return err
 	}

@@ -90,8 +90,8 @@ func signalAll(pids []int, signal syscall.Signal) {
 	}
 }
 
-// runningDescendants returns the processes below root. Each line of table has a process, its parent and its state.
-// It leaves out a stopped process: the test has frozen it, and it has to stay frozen.
+// runningDescendants returns the processes below root. Each line of table has a process, its parent
+// and its state. It omits a stopped process: the test has frozen it, and it has to stay frozen.
 func runningDescendants(table string, root int) (running []int) {
 	for line := range strings.Lines(table) {
 		var pid, parent int

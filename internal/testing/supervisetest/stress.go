@@ -1,6 +1,5 @@
-// Package supervisetest puts a component through its life: started, stopped,
-// stopped twice, stopped before and while it starts, started again. Every
-// component of the system passes it.
+// Package supervisetest tests the life cycle of a supervised component. It starts and stops the
+// component in many orders, and checks that nothing is left running.
 package supervisetest
 
 import (

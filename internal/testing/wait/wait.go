@@ -1,4 +1,4 @@
-// Package wait is how tests wait: for a condition, never for a time.
+// Package wait lets tests wait for a condition instead of sleeping for a fixed time.
 package wait
 
 import (

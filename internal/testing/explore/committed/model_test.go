@@ -9,7 +9,7 @@ import (
 
 const maxID = 4
 
-// set is a set of record ids, 1 to maxID. The id 0 means "none".
+// set is a set of record IDs, 1 to maxID. The ID 0 means "none".
 type set uint8
 
 func only(id uint8) set              { return 1 << id &^ 1 }
@@ -37,7 +37,7 @@ const (
 	diverged
 )
 
-// redis is one copy of the data in Redis. The zero value is a wiped server.
+// Redis is one copy of the data in Redis. The zero value is a wiped server.
 type redis struct {
 	// The stream key. DEL removes these fields.
 	entries       set
@@ -81,14 +81,14 @@ func (a archiver) rank() int {
 }
 
 type state struct {
-	redis, other redis // clients reach redis; other is a snapshot, a replica or a deposed primary
+	redis, other redis // clients reach Redis; other is a snapshot, a replica or a deposed primary
 	hasOther     bool
 	faults       uint8
 	archive      set
 	stored       uint8 // the group's position in the archive
 	archivers    [2]archiver
 
-	// The plain append whose replies are lost: its current id, and the epoch in which it was sent.
+	// The plain append whose replies are lost: its current ID, and the epoch in which it was sent.
 	retryID, retryEpoch uint8
 
 	// With Commit: the record that the member has read and holds, and the epoch of that read.

@@ -7,11 +7,11 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
-// seamRecords is how many records there are in the models of reading.
-const seamRecords = 3
+// modelRecords is how many records there are in the models of reading.
+const modelRecords = 3
 
-// ids maps a record's number to its id; 0 is the zero ID.
-var ids = func() (t [seamRecords + 2]evtid.ID) {
+// ids maps a record's number to its ID; 0 is the zero ID.
+var ids = func() (t [modelRecords + 2]evtid.ID) {
 	for n := range len(t) - 1 {
 		// A small snowflake is in range.
 		t[n+1], _ = evtid.FromSnowflake(uint64(n))
@@ -19,7 +19,7 @@ var ids = func() (t [seamRecords + 2]evtid.ID) {
 	return t
 }()
 
-// number is the inverse of ids.
+// number is the inverse of IDs.
 func number(id evtid.ID) uint8 {
 	for n := range ids {
 		if ids[n] == id {
@@ -29,11 +29,11 @@ func number(id evtid.ID) uint8 {
 	return 0
 }
 
-// seam is the stream and the archive that a reader joins. A writer, archivers and archive
+// storage is the stream and the archive that a reader joins. A writer, archivers and archive
 // nodes change them in every way that keeps these rules: records are archived in order, a
 // watermark is published once the archive has its records, and no trim passes it.
 // The records trimmed < n <= top are in the stream, those up to w in the archive.
-type seam struct {
+type storage struct {
 	top, w, trimmed uint8
 	// published is the watermark published in Redis, or 0 if none is.
 	published uint8
@@ -44,8 +44,8 @@ type seam struct {
 }
 
 // next offers every step of all processes except the reader.
-func (e seam) next(step func(e seam, words ...any)) {
-	if e.top < seamRecords {
+func (e storage) next(step func(e storage, words ...any)) {
+	if e.top < modelRecords {
 		next := e
 		next.top++
 		step(next, "writer: append", next.top)

@@ -13,12 +13,13 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 )
 
-// OnInProcessRedis reports whether EVTLOG_REDIS_SERVER chooses the stand-in.
+// OnInProcessRedis reports whether EVTLOG_REDIS_SERVER chooses the in-process Redis.
 func OnInProcessRedis() bool { return devredis.Binary() == devredis.InProcess }
 
-// Command returns the command that runs the chosen server with the arguments of redis-server.
-// For the stand-in it runs this program again, as a process that can be killed and paused. That process
-// uses --port and --logfile, and ignores the other arguments: it has no files, no users and no replicas.
+// Command returns the command that runs the chosen server with the arguments of redis-server. For
+// the in-process Redis it runs this program again, as a process that can be killed and paused. That
+// process uses --port and --logfile, and ignores the other arguments: it has no files, no users and
+// no replicas.
 func Command(args ...string) *exec.Cmd {
 	if !OnInProcessRedis() {
 		return exec.Command(devredis.Binary(), args...)
@@ -27,22 +28,22 @@ func Command(args ...string) *exec.Cmd {
 	return &exec.Cmd{Path: path, Args: append([]string{devredis.InProcess}, args...), Err: err}
 }
 
-// init turns the process into the stand-in if Command has started it. So a test needs no TestMain.
+// init turns the process into the in-process Redis if Command has started it. So a test needs no TestMain.
 //
 //nolint:gochecknoinits,forbidigo // this is the main function of that process
 func init() {
 	if os.Args[0] != devredis.InProcess {
 		return
 	}
-	if err := serveStandIn(os.Args[1:]); err != nil {
+	if err := serveInProcess(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-// serveStandIn serves until SIGTERM.
-func serveStandIn(args []string) error {
+// serveInProcess serves until SIGTERM.
+func serveInProcess(args []string) error {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM) //nolint:forbidigo // the process is ours
 	if name := argument(args, "--logfile"); name != "" {

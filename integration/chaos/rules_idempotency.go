@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// These rules judge the appends with an idempotency key. Many calls send the same records, the payload.
+// These rules check the appends with an idempotency key. Many calls send the same records, the payload.
 
-// payloadsOf returns facts.payloads.
+// payloadsOf builds facts.payloads from all requests.
 func payloadsOf(requests map[string]entry) map[string]entry {
 	payloads := map[string]entry{}
 	for _, e := range requests {
-		if e.Once == "" || e.Mismatch || e.Repeated {
+		if e.IdempotencyKey == "" || e.Mismatch || e.Duplicate {
 			continue
 		}
 		if other, known := payloads[e.Payload]; known {
@@ -26,14 +26,14 @@ func payloadsOf(requests map[string]entry) map[string]entry {
 }
 
 // isIdempotent reports whether the append of a record had an idempotency key.
-func (f *facts) isIdempotent(r record) bool { return f.requestOf(r.Body).Once != "" }
+func (f *facts) isIdempotent(r record) bool { return f.requestOf(r.Body).IdempotencyKey != "" }
 
 // idempotentCalls returns the calls with each idempotency key, the older keys and the earlier replies first.
 func (f *facts) idempotentCalls() (all [][]entry) {
 	byKey := map[string][]entry{}
 	for _, e := range f.requests {
-		if e.Once != "" {
-			byKey[e.Once] = append(byKey[e.Once], e)
+		if e.IdempotencyKey != "" {
+			byKey[e.IdempotencyKey] = append(byKey[e.IdempotencyKey], e)
 		}
 	}
 	for _, once := range slices.Sorted(maps.Keys(byKey)) {
@@ -43,17 +43,18 @@ func (f *facts) idempotentCalls() (all [][]entry) {
 	return all
 }
 
-// mayHaveWritten reports whether a call may have written its payload at an id, by its own reply.
+// mayHaveWritten reports whether a call may have written its payload at an ID, by its own reply.
 func (e entry) mayHaveWritten(at id) bool {
-	return e.What == requested || e.ID == at && !e.Repeated
+	return e.What == requested || e.ID == at && !e.Duplicate
 }
 
-// writesOf returns an entry for each id that the calls of one key have got, in a reply or in the log. Its times hold
-// the write. By is a process that may have written it: one without the archive, if there is one.
+// writesOf returns one entry for each ID that the calls with one idempotency key received, in a
+// reply or in the log. The entry's time span contains the write. By names a possible writer,
+// preferably one without the archive.
 func (f *facts) writesOf(calls []entry) (writes []entry) {
 	ids := map[id]entry{}
 	for _, e := range slices.Backward(calls) {
-		for _, at := range f.at[e.Payload] {
+		for _, at := range f.idsByBody[e.Payload] {
 			ids[at] = f.requestOf(e.Payload)
 		}
 	}
@@ -63,7 +64,7 @@ func (f *facts) writesOf(calls []entry) (writes []entry) {
 		}
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(ids), id.Compare) {
-		w := entry{ID: at, Once: calls[0].Once, Began: ids[at].Began, Ended: ids[at].Ended}
+		w := entry{ID: at, IdempotencyKey: calls[0].IdempotencyKey, Began: ids[at].Began, Ended: ids[at].Ended}
 		for _, e := range calls {
 			if !e.mayHaveWritten(at) {
 				continue
@@ -78,18 +79,19 @@ func (f *facts) writesOf(calls []entry) (writes []entry) {
 	return writes
 }
 
-// repeatsWriteNothing asks that the calls with one idempotency key have one id, in their replies and in the log.
-func repeatsWriteNothing(f *facts) (found []violation) {
+// duplicatesWriteNothing checks that the calls with one idempotency key have one ID, in their
+// replies and in the log.
+func duplicatesWriteNothing(f *facts) (found []violation) {
 	for _, calls := range f.idempotentCalls() {
 		writes := f.writesOf(calls)
 		for n, w := range writes {
-			v := violation{id: w.ID, body: w.Once, at: w.Ended}
+			v := violation{id: w.ID, body: w.IdempotencyKey, at: w.Ended}
 			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.keyForgotten(other, w) && !f.keyForgotten(w, other) })
 			switch {
 			case other >= 0:
 				v.text = "the same idempotency key has the id " + writes[other].ID.Entry()
-			case f.in[w.ID] == "" && !f.mayBeLost(w), f.in[w.ID] != "" && f.requestOf(f.in[w.ID]).Once != w.Once:
-				v.text = fmt.Sprintf("it was acknowledged, and there is %q", f.in[w.ID])
+			case f.bodyByID[w.ID] == "" && !f.mayBeLost(w), f.bodyByID[w.ID] != "" && f.requestOf(f.bodyByID[w.ID]).IdempotencyKey != w.IdempotencyKey:
+				v.text = fmt.Sprintf("it was acknowledged, and there is %q", f.bodyByID[w.ID])
 			default:
 				continue
 			}
@@ -102,13 +104,13 @@ func repeatsWriteNothing(f *facts) (found []violation) {
 // keyForgotten reports whether a loss explains a second write with the same idempotency key: the first record was
 // lost, or another process was still archiving it. Or the second writer cannot know that the stream has an archive.
 func (f *facts) keyForgotten(first, second entry) bool {
-	archivers := f.workers(func(j job) bool { return j.Fold > 0 })
+	archivers := f.workers(func(j job) bool { return j.ArchiveBatch > 0 })
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		if !fault.losesKeys() || !fault.forgets(first, first.ID, second.Ended) {
+		if !fault.losesKeys() || !fault.mayUndo(first, first.ID, second.Ended) {
 			return false
 		}
 		inFlight := len(archivers) > 1 && !f.archivedBefore(first.ID, fault.Ended)
-		return f.in[first.ID] == "" || inFlight || fault.wipes() && !f.knowsArchive(second.By, fault.Began)
+		return f.bodyByID[first.ID] == "" || inFlight || fault.wipes() && !f.knowsArchive(second.By, fault.Began)
 	})
 }
 
@@ -116,7 +118,7 @@ func (f *facts) keyForgotten(first, second entry) bool {
 // that if it sends a new idempotency key after a restore of the keys.
 func (f *facts) knowsArchive(by string, moment int64) bool {
 	return f.hasArchive(by) || slices.ContainsFunc(f.all(accepted), func(e entry) bool {
-		if e.By != by || e.Repeated || e.Resolved || moment < e.Ended {
+		if e.By != by || e.Duplicate || e.Resolved || moment < e.Ended {
 			return false
 		}
 		loss, _ := f.lastLoss(e.Ended)
@@ -130,13 +132,13 @@ func (e entry) losesKeys() bool { return e.Since != 0 && e.Reply != deleting && 
 // wipes reports whether Redis loses all its keys in a fault.
 func (e entry) wipes() bool { return e.losesKeys() && e.Since == everything }
 
-// repeatsSaySo asks that each id has one call that wrote it, and that all other calls say that they are repeats.
-// The reply of Resolve does not say which it was.
-func repeatsSaySo(f *facts) (found []violation) {
+// duplicatesAreReported checks that each ID has one call that wrote it, and that all other calls
+// say that they are duplicates. The reply of Resolve does not say which it was.
+func duplicatesAreReported(f *facts) (found []violation) {
 	for _, calls := range f.idempotentCalls() {
 		for _, w := range f.writesOf(calls) {
-			firsts := slices.DeleteFunc(slices.Clone(calls), func(e entry) bool { return e.What != accepted || e.ID != w.ID || e.Repeated || e.Resolved })
-			v := violation{id: w.ID, body: w.Once, at: w.Ended}
+			firsts := slices.DeleteFunc(slices.Clone(calls), func(e entry) bool { return e.What != accepted || e.ID != w.ID || e.Duplicate || e.Resolved })
+			v := violation{id: w.ID, body: w.IdempotencyKey, at: w.Ended}
 			switch {
 			case len(firsts) > 1:
 				v.text = fmt.Sprintf("%s and %s both say that they have written it", firsts[0].Body, firsts[1].Body)
@@ -151,16 +153,16 @@ func repeatsSaySo(f *facts) (found []violation) {
 	return found
 }
 
-// mismatchesAreRejected asks that an acknowledged call has its own records at its id, and that a call is
+// mismatchesAreRejected checks that an acknowledged call has its own records at its ID, and that a call is
 // rejected as a mismatch only after a call with other records.
 func mismatchesAreRejected(f *facts) (found []violation) {
 	for _, calls := range f.idempotentCalls() {
 		for _, e := range calls {
-			v := violation{id: e.ID, body: e.Once, at: e.Ended}
+			v := violation{id: e.ID, body: e.IdempotencyKey, at: e.Ended}
 			differs := func(other entry) bool { return other.Payload != e.Payload && !other.Mismatch && other.Began < e.Ended }
 			switch {
-			case e.What == accepted && f.in[e.ID] != "" && f.in[e.ID] != e.Payload:
-				v.text = fmt.Sprintf("%s was acknowledged with %q, and there is %q", e.Body, e.Payload, f.in[e.ID])
+			case e.What == accepted && f.bodyByID[e.ID] != "" && f.bodyByID[e.ID] != e.Payload:
+				v.text = fmt.Sprintf("%s was acknowledged with %q, and there is %q", e.Body, e.Payload, f.bodyByID[e.ID])
 			case e.Mismatch && !slices.ContainsFunc(calls, differs):
 				v.text = e.Body + " was rejected, and no call had sent other records"
 			default:

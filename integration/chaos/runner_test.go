@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// everyKind are the options of the storm that each change has to pass. Its seeds have each way in which Redis keeps
+// everyKind are the options of the chaos test that each change has to pass. Its seeds have each way in which Redis keeps
 // its data, and both kinds of archive.
 var everyKind = options{duration: 20 * time.Second, seed: 2, seeds: 4, allFaults: true, parallel: 2, progress: io.Discard}
 
@@ -31,8 +31,8 @@ var everyKind = options{duration: 20 * time.Second, seed: 2, seeds: 4, allFaults
 func TestLongChaos(t *testing.T) {
 	long.Test(t)
 	o := everyKind
-	if standInIsChosen() {
-		o.standIn, o.seeds = true, 2 // few kinds of fault apply to a directory
+	if inProcessIsChosen() {
+		o.inProcess, o.seeds = true, 2 // few kinds of fault apply to a directory
 	}
 	o.print = t.Output()
 	var err error
@@ -61,7 +61,7 @@ func TestLongChaos(t *testing.T) {
 		"mismatches", "idempotent_in_pages", "repeats_across_wipes", "wipes_with_positions", "committed",
 		"commands", "commands_declined", "commands_repeated", "panics", "accounts_erased", "delayed",
 	}
-	if o.standIn {
+	if o.inProcess {
 		required = append(required, "accounts_from_snapshots", "evicted")
 	}
 	for _, name := range required {
@@ -101,24 +101,24 @@ func TestEveryKindOfFaultIsDealtOnce(t *testing.T) {
 	}
 }
 
-func TestPlantsFitTheSource(t *testing.T) {
+func TestSeededBugsFitTheSource(t *testing.T) {
 	t.Parallel()
 	if _, err := workerSources("../..", true, true); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestLongPlantsCompile(t *testing.T) {
+func TestLongSeededBugsCompile(t *testing.T) {
 	long.Test(t)
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
-	sources, err := plantedSources(root)
+	sources, err := sourcesWithBugs(root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := buildWith(t.Context(), filepath.Join(t.TempDir(), "worker"), "integration/chaos", sources); err != nil {
-		t.Errorf("%v; update the plant in plants.go", err)
+		t.Errorf("%v; update the bugs in seededbugs.go", err)
 	}
 }

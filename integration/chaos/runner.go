@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-// plan is the system that a seed stands for.
+// plan is the configuration of the system that a seed tests.
 type plan struct {
 	// persistence is a key of the variable persistence, or inProcess.
 	persistence string
@@ -32,7 +32,7 @@ var plans = []plan{
 	{persistence: "snapshot", cluster: true}, {persistence: "always"}, {persistence: "memory", cluster: true}, {persistence: "everysec"},
 }
 
-// retentions take turns too, and each plan meets each of them.
+// retentions are used in rotation, so that every plan is combined with each of them.
 var retentions = []int64{20, 200, 200, 1000}
 
 func (p plan) String() string {
@@ -49,11 +49,11 @@ func (p plan) String() string {
 	return text
 }
 
-// storm is one run: a whole system of its own, and what breaks it.
-type storm struct {
+// runner runs one seed. It owns all processes of the tested system and injects the faults.
+type runner struct {
 	programs
 	setup
-	plant    string
+	bugs     string
 	schedule *schedule
 	// keep is how many records stay in Redis.
 	keep    int64
@@ -80,39 +80,39 @@ type storm struct {
 	end context.CancelCauseFunc
 }
 
-// errBroken ends a run early: the judge finds the reason in the history.
+// errBroken ends a run early: the checker finds the reason in the history.
 var errBroken = errors.New("a part of the system has ended, or is stuck")
 
-func (s *storm) broken(who, what string, err error) error {
+func (s *runner) abort(who, what string, err error) error {
 	s.history.add(entry{Ended: now(), By: who, What: what, Text: fmt.Sprint(err)})
 	s.end(errBroken)
 	return errBroken
 }
 
 // process makes a process that is killed at the end.
-func (s *storm) process(name string, command func(int) *exec.Cmd) *process {
-	p := &process{storm: s, name: name, command: command}
+func (s *runner) process(name string, command func(int) *exec.Cmd) *process {
+	p := &process{runner: s, name: name, command: command}
 	s.cleanup = append(s.cleanup, p.kill)
 	return p
 }
 
 // jobs are the workers of the system. Four processes append to the archived streams, and one has a
 // stream without an archive. A directory plan has only one worker.
-func (s *storm) jobs() []job {
+func (s *runner) jobs() []job {
 	const fold = 100
 	first := job{By: "member-1", Groups: groups, Writers: 1}
 	second := job{By: "member-2", Groups: []string{"a", deadGroup}, Writers: 1}
 	plain := job{By: "plain", Stream: plainStream, Groups: []string{"a"}, Writers: 1, Keep: s.keep}
 	if s.plan.cluster {
 		return []job{
-			{By: "writer-1", Archive: s.archive, Writers: 2, Keep: s.keep, Fold: fold, Commit: s.commit, Erase: true},
-			{By: "writer-2", Archive: s.archive, Writers: 2, Keep: s.keep, Fold: fold, Commit: s.commit},
+			{By: "writer-1", Archive: s.archive, Writers: 2, Keep: s.keep, ArchiveBatch: fold, Commit: s.commit, Erase: true},
+			{By: "writer-2", Archive: s.archive, Writers: 2, Keep: s.keep, ArchiveBatch: fold, Commit: s.commit},
 			first, second, plain,
 			{By: "reader", Archive: s.archive, Read: true},
 		}
 	}
 	keeper := job{
-		By: "keeper", Archive: "file:" + filepath.Join(s.dir, "archive", "archive.db"), Writers: 2, Keep: s.keep, Fold: fold, Commit: s.commit,
+		By: "keeper", Archive: "file:" + filepath.Join(s.dir, "archive", "archive.db"), Writers: 2, Keep: s.keep, ArchiveBatch: fold, Commit: s.commit,
 		Read: true, Erase: true, Backup: filepath.Join(s.dir, "backup"),
 	}
 	if hasServer(s.setup) {
@@ -125,7 +125,7 @@ func (s *storm) jobs() []job {
 }
 
 // start starts all processes.
-func (s *storm) start(ctx context.Context) (err error) {
+func (s *runner) start(ctx context.Context) (err error) {
 	if err := s.setClock(0); err != nil {
 		return err
 	}
@@ -156,26 +156,26 @@ func (s *storm) start(ctx context.Context) (err error) {
 	if err := until(ctx, 2*time.Minute, "the group is paused", func() bool {
 		return s.history.find(func(e entry) bool { return e.What == paused }).What != ""
 	}); err != nil {
-		return s.broken("storm", stuck, err)
+		return s.abort("chaos", stuck, err)
 	}
 	if err := until(ctx, 2*time.Minute, "an entity has written an event", func() bool {
 		return s.history.find(func(e entry) bool { return e.What == appended && e.Stream == ledgerStream && e.Reply == ok }).What != ""
 	}); err != nil {
-		return s.broken("storm", stuck, err)
+		return s.abort("chaos", stuck, err)
 	}
 	if s.random.IntN(2) == 0 { // or else the first fault comes in the first second
-		defer pause(ctx, s.moment(0, 2*time.Second))
+		defer pause(ctx, s.randomDuration(0, 2*time.Second))
 	}
-	return s.recovered(ctx, 0)
+	return s.awaitRecovery(ctx, 0)
 }
 
 // reader returns the worker that follows and reads.
-func (s *storm) reader() *member {
+func (s *runner) reader() *member {
 	return s.workers[slices.IndexFunc(s.workers, func(w *member) bool { return w.job.Read })]
 }
 
-// startBrowser follows the main stream over HTTP, until the storm stops.
-func (s *storm) startBrowser(ctx context.Context) {
+// startBrowser follows the main stream over HTTP, until the chaos test stops.
+func (s *runner) startBrowser(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var done sync.WaitGroup
 	done.Go(func() {
@@ -189,59 +189,61 @@ func (s *storm) startBrowser(ctx context.Context) {
 }
 
 // stop kills all processes and removes the files.
-func (s *storm) stop() {
+func (s *runner) stop() {
 	for i := len(s.cleanup) - 1; i >= 0; i-- {
 		s.cleanup[i]()
 	}
 }
 
-// blow breaks one thing after the other.
-func (s *storm) blow(ctx context.Context, d time.Duration) error {
+// injectFaults injects one fault after another for the duration d, and waits for recovery after
+// each.
+func (s *runner) injectFaults(ctx context.Context, d time.Duration) error {
 	for end := time.Now().Add(d); (time.Now().Before(end) || len(s.schedule.due) > 0) && ctx.Err() == nil; {
 		f := s.schedule.next()
-		e := entry{By: "storm", What: faulted, Reply: f.name, Began: now()}
-		err := s.cause(ctx, f, &e)
+		e := entry{By: "chaos", What: faulted, Reply: f.name, Began: now()}
+		err := s.inject(ctx, f, &e)
 		e.Ended = now()
 		s.history.add(e)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}
-		if err := s.recovered(ctx, e.Ended); err != nil {
+		if err := s.awaitRecovery(ctx, e.Ended); err != nil {
 			return err
 		}
-		pause(ctx, s.moment(0, time.Second))
+		pause(ctx, s.randomDuration(0, time.Second))
 	}
 	return ctx.Err()
 }
 
-// recovered waits until each writer has had an append acknowledged that began after a
+// awaitRecovery waits until each writer has had an append acknowledged that began after a
 // moment.
-func (s *storm) recovered(ctx context.Context, after int64) error {
-	return s.each(ctx, "has an append acknowledged", func(w *member) bool {
+func (s *runner) awaitRecovery(ctx context.Context, after int64) error {
+	return s.awaitWorkers(ctx, "has an append acknowledged", func(w *member) bool {
 		if w.job.Writers == 0 {
-			return s.said(w, started)
+			return s.hasReported(w, started)
 		}
 		return s.history.last(w.name, appended, ok).Began > after
 	})
 }
 
-// each waits until f is true for each worker. One for which it is not is stuck.
-func (s *storm) each(ctx context.Context, what string, f func(*member) bool) error {
+// awaitWorkers waits until f is true for every worker. A worker that takes more than two minutes is
+// reported as stuck.
+func (s *runner) awaitWorkers(ctx context.Context, what string, f func(*member) bool) error {
 	for _, w := range s.workers {
 		if err := until(ctx, 2*time.Minute, "it "+what, func() bool { return f(w) }); err != nil {
-			return s.broken(w.name, stuck, err)
+			return s.abort(w.name, stuck, err)
 		}
 	}
 	return nil
 }
 
-// settle ends the appends, learns what the log holds, and judges. As long as the
-// groups are given something, or violations become fewer, it is too early for a verdict.
-func (s *storm) settle(ctx context.Context) (verdict, error) {
+// finish stops the appends, reads the final log and checks the history. Groups may still be
+// catching up, so it checks again as long as they make progress.
+func (s *runner) finish(ctx context.Context) (verdict, error) {
 	for _, w := range s.workers {
 		w.tell(quiet)
 	}
-	if err := s.each(ctx, "knows all replies", func(w *member) bool { return s.said(w, quiet) }); err != nil {
+	if err := s.awaitWorkers(ctx, "knows all replies", func(w *member) bool { return s.hasReported(w, quiet) }); err != nil {
 		return verdict{}, err
 	}
 	for _, stream := range archivedStreams {
@@ -255,14 +257,14 @@ func (s *storm) settle(ctx context.Context) (verdict, error) {
 		}
 	}
 	s.reader().tell(reread)
-	if err := s.each(ctx, "has made its last reads", func(w *member) bool { return !w.job.Read || s.said(w, reread) }); err != nil {
+	if err := s.awaitWorkers(ctx, "has made its last reads", func(w *member) bool { return !w.job.Read || s.hasReported(w, reread) }); err != nil {
 		return verdict{}, err
 	}
-	found := s.judge()
+	found := s.checkHistory()
 	for progress := time.Now(); len(found.violations) > 0 && time.Since(progress) < 20*time.Second; pause(ctx, 500*time.Millisecond) {
 		s.reader().tell(letters) // a group that is behind still adds some
 		before := found
-		found = s.judge()
+		found = s.checkHistory()
 		if len(found.violations) < len(before.violations) || found.Repeats > before.Repeats+batch {
 			progress = time.Now()
 		}
@@ -271,11 +273,11 @@ func (s *storm) settle(ctx context.Context) (verdict, error) {
 }
 
 // readRedis records a stream in Redis. Its retention gets half a minute to trim it.
-func (s *storm) readRedis(ctx context.Context, stream string) (err error) {
-	e := entry{Began: now(), By: "storm", What: living, Stream: stream}
-	_ = until(ctx, 30*time.Second, "it is trimmed", func() bool { // redisIsBounded judges it
+func (s *runner) readRedis(ctx context.Context, stream string) (err error) {
+	e := entry{Began: now(), By: "chaos", What: inRedisAtEnd, Stream: stream}
+	_ = until(ctx, 30*time.Second, "it is trimmed", func() bool { // redisIsBounded checks it
 		e.Records, err = entries(ctx, s.redis.url(), "XRANGE", keyOf(stream), "-", "+")
-		return err == nil && len(e.Records) <= mostLive(s.workers[0].job, stream)
+		return err == nil && len(e.Records) <= maxInRedis(s.workers[0].job, stream)
 	})
 	e.Ended = now()
 	s.history.add(e)
@@ -284,8 +286,8 @@ func (s *storm) readRedis(ctx context.Context, stream string) (err error) {
 
 // readBucket records a stream in the bucket. The bucket gets half a minute to receive
 // the newest record, and to lose the expired ones.
-func (s *storm) readBucket(ctx context.Context, stream string) error {
-	e := entry{Began: now(), By: "storm", What: uploaded, Stream: stream, Reply: ok}
+func (s *runner) readBucket(ctx context.Context, stream string) error {
+	e := entry{Began: now(), By: "chaos", What: uploaded, Stream: stream, Reply: ok}
 	newest, err := entries(ctx, s.redis.url(), "XREVRANGE", keyOf(stream), "+", "-", "COUNT", 1)
 	if err != nil {
 		return err
@@ -303,14 +305,14 @@ func (s *storm) readBucket(ctx context.Context, stream string) error {
 	return err
 }
 
-// said reports whether the present incarnation of a worker has said something.
-func (s *storm) said(w *member, what string) bool {
+// hasReported reports whether the current incarnation of a worker has added an entry of this kind.
+func (s *runner) hasReported(w *member, what string) bool {
 	return s.history.last(w.name, what, "").By == w.incarnation()
 }
 
 // run is one seed from start to end.
-func (s *storm) run(ctx context.Context, d time.Duration) (verdict, error) {
-	defer s.stop() // after the history is closed: these kills excuse nothing
+func (s *runner) run(ctx context.Context, d time.Duration) (verdict, error) {
+	defer s.stop() // runs after the history is closed, so that these kills do not count as faults
 	h, closer, err := newHistory(s.dir)
 	if err != nil {
 		return verdict{}, err
@@ -320,19 +322,19 @@ func (s *storm) run(ctx context.Context, d time.Duration) (verdict, error) {
 	ctx, s.end = context.WithCancelCause(ctx)
 	defer s.end(nil)
 	go watchStalls(ctx, func(e entry) {
-		e.By = "storm"
+		e.By = "chaos"
 		h.add(e)
 	})
 	var found verdict
 	err = s.start(ctx)
 	if err == nil {
-		err = s.blow(ctx, d)
+		err = s.injectFaults(ctx, d)
 	}
 	if err == nil {
-		found, err = s.settle(ctx)
+		found, err = s.finish(ctx)
 	}
 	if errors.Is(context.Cause(ctx), errBroken) {
-		return s.judge(), nil
+		return s.checkHistory(), nil
 	}
 	return found, err
 }
@@ -349,33 +351,33 @@ func watchStalls(ctx context.Context, note func(entry)) {
 	}
 }
 
-func newStorm(seed uint64, dir string, built programs, o options) (*storm, error) {
+func newRunner(seed uint64, dir string, built programs, o options) (*runner, error) {
 	order, err := o.scheduleOf(seed, built.machine)
 	if err != nil {
 		return nil, err
 	}
-	s := &storm{
-		programs: built, setup: built.machine, plant: o.plant, schedule: order, long: o.long(),
+	s := &runner{
+		programs: built, setup: built.machine, bugs: o.bugs, schedule: order, long: o.long(),
 		random: rand.New(rand.NewPCG(seed, 0)), dir: dir, clock: filepath.Join(dir, "clock"),
 	}
 	s.plan = o.planOf(seed)
 	s.keep = retentions[(seed+seed/uint64(len(plans)))%uint64(len(retentions))]
-	if o.standIn {
+	if o.inProcess {
 		s.keep = inProcessKeep
 	}
 	return s, nil
 }
 
-// judge applies every rule to the history so far.
-func (s *storm) judge() verdict {
-	v := judge(s.history.all())
+// checkHistory applies every rule to the history so far.
+func (s *runner) checkHistory() verdict {
+	v := checkHistory(s.history.all())
 	v.Coverage["snapshots"] = s.snapshots()
 	return v
 }
 
 // planOf returns the plan of a seed. With a redis-server, every third seed has Commit.
 func (o options) planOf(seed uint64) plan {
-	if o.standIn {
+	if o.inProcess {
 		return directoryPlans[seed%uint64(len(directoryPlans))]
 	}
 	p := plans[seed%uint64(len(plans))]

@@ -13,8 +13,9 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-// aimed are the faults that no run may leave to chance. They take turns as every third fault.
-var aimed = []fault{
+// targetedFaults create situations that random faults would rarely reach. Every third fault is
+// taken from this list.
+var targetedFaults = []fault{
 	{arrivingLate, hasServer, lateCommands},
 	{killingMember, hasServer, killMember},
 	{wiping, hasNodes, wipeNode},
@@ -23,7 +24,7 @@ var aimed = []fault{
 	{killingArchiver, hasServer, killArchiver},
 	{losingAll, nil, loseWithAll},
 	{losingUnseen, hasServer, loseWithoutArchive},
-	{"the bucket is away briefly", nil, bucketAway},
+	{"the bucket is down briefly", nil, shortBucketOutage},
 }
 
 const (
@@ -33,27 +34,27 @@ const (
 	forgetting      = "Redis forgets archived records, and the archiver is late"
 	killingArchiver = "kill the process that archives"
 	losingAll       = "Redis is lost with all workers"
-	losingUnseen    = "Redis is lost while the archive is away"
+	losingUnseen    = "Redis is lost while the archive is down"
 	theBucket       = "bucket"
 )
 
 // killMember kills a process whose groups have another member, which takes over its pending records.
-func killMember(ctx context.Context, s *storm, e *entry) error {
+func killMember(ctx context.Context, s *runner, e *entry) error {
 	return s.killAndStart(ctx, s.oneOf(e, job.consumesLog).process)
 }
 
 // killArchiver kills the process that has archived last.
-func killArchiver(ctx context.Context, s *storm, e *entry) error {
+func killArchiver(ctx context.Context, s *runner, e *entry) error {
 	w := slices.MaxFunc(s.workers, func(a, b *member) int {
-		return cmp.Compare(s.history.last(a.name, folded, "").Ended, s.history.last(b.name, folded, "").Ended)
+		return cmp.Compare(s.history.last(a.name, archivedBatch, "").Ended, s.history.last(b.name, archivedBatch, "").Ended)
 	})
-	e.Body, e.Hits = w.name, w.name
+	e.Body, e.Target = w.name, w.name
 	return s.killAndStart(ctx, w.process)
 }
 
 // stopWorker stops a process that archives or a member of the groups, in the middle of its work.
-func stopWorker(ctx context.Context, s *storm, e *entry) error {
-	w := s.oneOf(e, func(j job) bool { return j.Fold > 0 || j.consumesLog() })
+func stopWorker(ctx context.Context, s *runner, e *entry) error {
+	w := s.oneOf(e, func(j job) bool { return j.ArchiveBatch > 0 || j.consumesLog() })
 	if err := w.stop(ctx); err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func stopWorker(ctx context.Context, s *storm, e *entry) error {
 }
 
 // oneOf chooses among the workers with a certain job.
-func (s *storm) oneOf(e *entry, fits func(job) bool) *member {
+func (s *runner) oneOf(e *entry, fits func(job) bool) *member {
 	for {
 		if w := s.anyWorker(e); fits(w.job) {
 			return w
@@ -71,14 +72,14 @@ func (s *storm) oneOf(e *entry, fits func(job) bool) *member {
 
 // lateCommands lets atomic appends, and then reads of the ordered group, reach Redis just before
 // the client repeats them on a new connection.
-func lateCommands(ctx context.Context, s *storm, _ *entry) error {
+func lateCommands(ctx context.Context, s *runner, _ *entry) error {
 	s.postpone(ctx, 3*round, ":void:", "body")
 	s.postpone(ctx, 6*round, "XREADGROUP", "member-ordered") // until a later record of the same key has come
 	return nil
 }
 
 // postpone delays the next request with both words, of each worker, four times at an interval.
-func (s *storm) postpone(ctx context.Context, interval time.Duration, word, other string) {
+func (s *runner) postpone(ctx context.Context, interval time.Duration, word, other string) {
 	for range 4 {
 		for _, w := range s.workers {
 			w.proxy.Postpone(func(request []byte) bool {
@@ -92,27 +93,29 @@ func (s *storm) postpone(ctx context.Context, interval time.Duration, word, othe
 	}
 }
 
-// forgetArchived restarts Redis with older files, in which a dead process has the archiver's lease of
-// keyedStream. So writers and groups meet the hole before an archiver marks it.
-func forgetArchived(ctx context.Context, s *storm, e *entry) error {
+// forgetArchived restarts Redis with older files, and gives the archiver's lease of keyedStream to
+// a dead process. Writers and groups therefore encounter the lost range before any archiver has
+// detected it.
+func forgetArchived(ctx context.Context, s *runner, e *entry) error {
 	takeLease := func(ctx context.Context) error {
 		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), "archive"), "a dead process", "PX", 2000)
 		return err
 	}
 	var errLease error
-	err := s.setBack(e, func() {
+	err := s.rollBackRedis(e, func() {
 		pause(ctx, 2*time.Second)
 		errLease = takeLease(ctx)
 		pause(ctx, 1200*time.Millisecond) // an archiver checks its lease once a second
 	})
-	return errors.Join(err, errLease, s.returned(ctx, func(ctx context.Context) error {
+	return errors.Join(err, errLease, s.restartRedis(ctx, func(ctx context.Context) error {
 		return errors.Join(s.redis.up(ctx), takeLease(ctx))
 	}))
 }
 
-// loseWithAll kills all workers, and Redis loses its data meanwhile. The workers start again in any order, so a member
-// may meet an empty Redis. First the archive gets positions: then the groups have something to lose.
-func loseWithAll(ctx context.Context, s *storm, e *entry) error {
+// loseWithAll kills all workers and wipes Redis. The workers restart in random order, so a consumer
+// may find an empty Redis. It first waits for the groups' positions to be archived, so that there
+// is something to restore.
+func loseWithAll(ctx context.Context, s *runner, e *entry) error {
 	if err := s.awaitPositions(ctx); err != nil {
 		return err
 	}
@@ -129,29 +132,29 @@ func loseWithAll(ctx context.Context, s *storm, e *entry) error {
 		if err := s.workers[i].start(); err != nil {
 			return err
 		}
-		pause(ctx, s.moment(0, time.Second))
+		pause(ctx, s.randomDuration(0, time.Second))
 	}
 	return nil
 }
 
-// awaitPositions waits until the archive says of each group of the main stream that it has finished the records
-// that are archived now.
-func (s *storm) awaitPositions(ctx context.Context) error {
+// awaitPositions waits until the archived position of every group of the main stream has passed the
+// current watermark.
+func (s *runner) awaitPositions(ctx context.Context) error {
 	mark := s.history.last(s.reader().name, marked, "").ID
 	for _, group := range groups {
 		if err := until(ctx, 2*time.Minute, "the archive has the position of group "+group, func() bool {
 			position := s.history.find(func(e entry) bool { return e.What == positioned && e.Stream == "" && e.Group == group })
 			return mark.Less(position.ID)
 		}); err != nil {
-			return s.broken("storm", stuck, err)
+			return s.abort("chaos", stuck, err)
 		}
 	}
 	return nil
 }
 
-// loseWithoutArchive kills the nodes, or the process with the archive file. Meanwhile Redis loses all data or the
-// newest, and the other processes continue.
-func loseWithoutArchive(ctx context.Context, s *storm, e *entry) error {
+// loseWithoutArchive makes Redis lose some or all of its data while the archive is down and the
+// other processes keep running.
+func loseWithoutArchive(ctx context.Context, s *runner, e *entry) error {
 	away := []*process{s.workers[0].process}
 	if s.cluster {
 		away = []*process{s.nodes[0].process, s.nodes[1].process, s.nodes[2].process}
@@ -159,13 +162,13 @@ func loseWithoutArchive(ctx context.Context, s *storm, e *entry) error {
 	for _, p := range away {
 		p.kill()
 	}
-	pause(ctx, s.moment(0, time.Second))
+	pause(ctx, s.randomDuration(0, time.Second))
 	lose := flushAll
 	if s.random.IntN(3) == 0 {
 		lose = failOver
 	}
 	errs := []error{lose(ctx, s, e)}
-	pause(ctx, s.moment(time.Second, 4*time.Second))
+	pause(ctx, s.randomDuration(time.Second, 4*time.Second))
 	for _, p := range away {
 		errs = append(errs, p.start())
 	}
@@ -173,7 +176,7 @@ func loseWithoutArchive(ctx context.Context, s *storm, e *entry) error {
 }
 
 // dropDerived deletes the index of keys and the cached scripts, which is always safe.
-func dropDerived(ctx context.Context, s *storm, _ *entry) error {
+func dropDerived(ctx context.Context, s *runner, _ *entry) error {
 	_, errIndex := redisDo(ctx, s.redis.url(), "DEL", redislog.IndexKey(nameOf(keyedStream)))
 	_, errScripts := redisDo(ctx, s.redis.url(), "SCRIPT", "FLUSH")
 	return errors.Join(errIndex, errScripts)
@@ -181,10 +184,10 @@ func dropDerived(ctx context.Context, s *storm, _ *entry) error {
 
 // wipeNode deletes the directory of a node of a complete cluster, but not of its founder. When the
 // node has joined again it is asked to lead, so that reads and uploads depend on its copy.
-func wipeNode(ctx context.Context, s *storm, e *entry) error {
+func wipeNode(ctx context.Context, s *runner, e *entry) error {
 	n := s.nodes[1+s.random.IntN(2)]
-	e.Body, e.Hits = n.name, theArchive
-	pause(ctx, time.Until(time.UnixMicro(s.history.all()[0].Ended).Add(2*sweepAge))) // the first sweep
+	e.Body, e.Target = n.name, theArchive
+	pause(ctx, time.Until(time.UnixMicro(s.history.all()[0].Ended).Add(2*gcAge))) // the first sweep
 	if err := s.awaitVoters(ctx); err != nil {
 		return err
 	}
@@ -197,29 +200,29 @@ func wipeNode(ctx context.Context, s *storm, e *entry) error {
 }
 
 // awaitVoters waits until each node votes. One that does not is stuck.
-func (s *storm) awaitVoters(ctx context.Context) error {
+func (s *runner) awaitVoters(ctx context.Context) error {
 	for _, n := range s.nodes {
 		if err := until(ctx, time.Minute, "it is one of three voters", func() bool { return s.operator.votes(ctx, n) }); err != nil {
-			return s.broken(n.name, stuck, err)
+			return s.abort(n.name, stuck, err)
 		}
 	}
 	return nil
 }
 
-func bucketAway(ctx context.Context, s *storm, e *entry) error {
-	s.withoutBucket(e, func() { pause(ctx, s.moment(3*time.Second, 6*time.Second)) })
+func shortBucketOutage(ctx context.Context, s *runner, e *entry) error {
+	s.withoutBucket(e, func() { pause(ctx, s.randomDuration(3*time.Second, 6*time.Second)) })
 	return nil
 }
 
-func bucketAwayForLong(ctx context.Context, s *storm, e *entry) error {
+func longBucketOutage(ctx context.Context, s *runner, e *entry) error {
 	e.Group = oneKnow
 	s.withoutBucket(e, func() { s.awaitNotice(ctx, e) })
 	return nil
 }
 
-func (s *storm) withoutBucket(e *entry, meanwhile func()) {
-	e.Body, e.Hits = theBucket, theArchive
-	s.bucket.Fail(s3test.Away)
+func (s *runner) withoutBucket(e *entry, meanwhile func()) {
+	e.Body, e.Target = theBucket, theArchive
+	s.bucket.Fail(s3test.Unavailable)
 	meanwhile()
 	s.bucket.Fail(nil)
 }

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// violation is something that must not be.
+// violation is one breach of a rule.
 type violation struct {
 	rule string
-	// id and body are the record that shows it, if it is about one.
+	// id and body identify the affected record, if there is one.
 	id   id
 	body string
 	text string
@@ -19,21 +19,21 @@ type violation struct {
 	at int64
 }
 
-// facts are a whole history, sorted for the rules.
+// facts is the history of one stream, indexed for the rules.
 type facts struct {
 	*timeline
 	stream  string
 	entries []entry
 	// own are the entries about this stream.
 	own []*entry
-	// log is what archive and Redis hold in the end, in order; at are the places of each
-	// record, and in says which ids there are.
+	// log is the final content of the archive and Redis, in ID order.
 	log []record
-	// complete is true once both have been read.
+	// complete is true once both the archive and Redis have been read.
 	complete bool
-	at       map[string][]id
-	in       map[id]string
-	// expired is the id up to which records have expired in the end.
+	// idsByBody and bodyByID index log.
+	idsByBody map[string][]id
+	bodyByID  map[id]string
+	// expired is the ID up to which records have expired in the end.
 	expired id
 	// replies are the last replies to each append, in the order of their replies.
 	replies []entry
@@ -41,24 +41,25 @@ type facts struct {
 	losses  []entry
 	rewinds []entry
 	marks   []entry
-	// positions are what the archive was seen to have of each group, in order.
+	// positions contains the observations of each group's archived position, oldest first.
 	positions map[string][]entry
 	// health is what each process said last.
 	health map[string]entry
-	// given are the handled records by group, follower and id.
-	given map[string]map[id][]entry
+	// deliveries contains all deliveries of each record, by group or follower.
+	deliveries map[string]map[id][]entry
 	// letters are the dead letters in the end.
 	letters []record
 	// requests are the last entries about each append, by body.
 	requests map[string]entry
-	// payloads have one request for all calls that may have written a payload, from the first call to the last.
+	// payloads merges all calls that may have written a payload into one entry, which spans their
+	// times.
 	payloads map[string]entry
 	// These are the facts of the other streams.
 	plain, keyed, brief, private, ledger *facts
 }
 
-// figures are the numbers of one seed, or of all.
-type figures struct {
+// totals contains the counts of one or several seeds.
+type totals struct {
 	Seeds        int   `json:"seeds"`
 	Faults       int   `json:"faults"`
 	Acknowledged int   `json:"acknowledged"`
@@ -74,7 +75,7 @@ type figures struct {
 	Kinds map[string]int `json:"kinds"`
 }
 
-func (sum *figures) add(n figures) {
+func (sum *totals) add(n totals) {
 	sum.Seeds += n.Seeds
 	sum.Faults += n.Faults
 	sum.Acknowledged += n.Acknowledged
@@ -94,18 +95,18 @@ func (sum *figures) add(n figures) {
 	}
 }
 
-// verdict is what the judge says of one seed.
+// verdict is the checker's result for one seed.
 type verdict struct {
-	figures
+	totals
 	violations []violation
-	// story is the piece of history that shows the first violation.
-	story []entry
+	// excerpt is the piece of history that shows the first violation.
+	excerpt []entry
 }
 
-// judge applies every rule to a history.
-func judge(entries []entry) verdict {
-	f := sortOut(entries)
-	v := verdict{figures: figures{Seeds: 1, Faults: len(f.faults), Repeats: f.repeats("a") + f.repeats(deadGroup) + f.repeats(newGroup)}}
+// checkHistory applies every rule to a history.
+func checkHistory(entries []entry) verdict {
+	f := indexHistory(entries)
+	v := verdict{totals: totals{Seeds: 1, Faults: len(f.faults), Repeats: f.countRedeliveries("a") + f.countRedeliveries(deadGroup) + f.countRedeliveries(newGroup)}}
 	v.Acknowledged, v.LongestPause = f.pace()
 	v.Broken, v.Kinds, v.Coverage = map[string]int{}, map[string]int{}, coverageOf(f)
 	for _, fault := range f.faults {
@@ -123,7 +124,7 @@ func judge(entries []entry) verdict {
 	}
 	v.Violations, v.Missing, v.Doubled = len(v.violations), v.Broken[present], v.Broken[single]
 	if v.Violations > 0 {
-		v.story = f.story(v.violations[0])
+		v.excerpt = f.excerpt(v.violations[0])
 	}
 	return v
 }
@@ -140,7 +141,7 @@ func (f *facts) pace() (acknowledged int, longest int64) {
 	return acknowledged, longest / 1000
 }
 
-func sortOut(entries []entry) *facts {
+func indexHistory(entries []entry) *facts {
 	t := timelineOf(entries)
 	of := func(stream string) *facts { return factsOf(stream, entries, t) }
 	f := of("")
@@ -149,9 +150,9 @@ func sortOut(entries []entry) *facts {
 	return f
 }
 
-// factsOf sorts the entries about one stream, and those about the whole system.
+// factsOf indexes the entries of one stream, together with the faults and health reports.
 func factsOf(stream string, entries []entry, t *timeline) *facts {
-	f := &facts{timeline: t, stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
+	f := &facts{timeline: t, stream: stream, entries: entries, idsByBody: map[string][]id{}, bodyByID: map[id]string{}, deliveries: map[string]map[id][]entry{}, health: map[string]entry{}}
 	f.requests, f.positions = map[string]entry{}, map[string][]entry{}
 	records := map[id]record{}
 	for i := range entries {
@@ -179,15 +180,15 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 		case condition:
 			f.health[owner(e.By)] = e
 		case handled, followed:
-			f.give(cmp.Or(e.Group, owner(e.By)), e)
-		case living, archived:
+			f.addDelivery(cmp.Or(e.Group, owner(e.By)), e)
+		case inRedisAtEnd, archived:
 			f.complete = f.complete || e.What == archived
 			f.expired = later(f.expired, e.After)
 			if n := len(e.Records); n > 0 && e.What == archived { // up to its end, readers get only what the archive has
-				maps.DeleteFunc(f.in, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
+				maps.DeleteFunc(f.bodyByID, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
 			}
 			for _, r := range e.Records {
-				f.in[r.ID], records[r.ID] = r.Body, r
+				f.bodyByID[r.ID], records[r.ID] = r.Body, r
 			}
 		}
 	}
@@ -201,9 +202,9 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 	}
 	f.payloads = payloadsOf(f.requests)
 	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
-	for at, body := range f.in {
+	for at, body := range f.bodyByID {
 		f.log = append(f.log, record{ID: at, Body: body, Key: records[at].Key, Posting: records[at].Posting})
-		f.at[body] = append(f.at[body], at)
+		f.idsByBody[body] = append(f.idsByBody[body], at)
 	}
 	slices.SortFunc(f.log, func(a, b record) int { return a.ID.Compare(b.ID) })
 	return f
@@ -219,14 +220,14 @@ func (f *facts) all(topics ...string) (found []entry) {
 	return found
 }
 
-func (f *facts) give(to string, e entry) {
-	if f.given[to] == nil {
-		f.given[to] = map[id][]entry{}
+func (f *facts) addDelivery(to string, e entry) {
+	if f.deliveries[to] == nil {
+		f.deliveries[to] = map[id][]entry{}
 	}
 	// The history has the entries of different processes in the order of their arrival, not of their time.
-	given := f.given[to][e.ID]
+	given := f.deliveries[to][e.ID]
 	at := sort.Search(len(given), func(i int) bool { return e.Ended < given[i].Ended })
-	f.given[to][e.ID] = slices.Insert(given, at, e)
+	f.deliveries[to][e.ID] = slices.Insert(given, at, e)
 }
 
 // between returns the records of the log with after < id <= to.
@@ -240,27 +241,29 @@ func (f *facts) between(after, to id) []record {
 
 // mayBeLost reports whether any fault may have taken the record of an append.
 func (f *facts) mayBeLost(e entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool { return f.mayTake(fault, e) })
+	return slices.ContainsFunc(f.faults, func(fault entry) bool { return f.mayLose(fault, e) })
 }
 
-// mayTake reports whether a fault may have undone an append in Redis while its record was not archived.
-func (f *facts) mayTake(fault, e entry) bool {
-	return fault.forgets(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began) && !f.survivesAnyFault(e)
+// mayLose reports whether a fault may have undone an append in Redis while its record was not archived.
+func (f *facts) mayLose(fault, e entry) bool {
+	return fault.mayUndo(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began) && !f.survivesAnyFault(e)
 }
 
 // survivesAnyFault reports whether a data directory acknowledged an append with Commit.
 func (f *facts) survivesAnyFault(e entry) bool { return f.onDirectory && f.committed(e) }
 
-// forgets reports whether a fault that began by a moment may have undone a call in Redis, which wrote the record at.
-func (e entry) forgets(call entry, at id, moment int64) bool {
+// mayUndo reports whether the fault e may have made Redis lose the record at, which call wrote. It
+// is false if the fault began after moment.
+func (e entry) mayUndo(call entry, at id, moment int64) bool {
 	if call.Ended <= e.SafeUntil {
 		return false
 	}
 	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began <= moment && (e.To.IsZero() || !e.To.Less(at))
 }
 
-// appendOf returns the append of a record, with the id of that record. If its writer has ended before it
-// could record the append, it returns the last seconds of that process. ok is false if nothing has appended it.
+// appendOf returns the append that wrote r. If the writer exited before it could record the append,
+// the result spans the last ten seconds of that process. ok is false if no process can have
+// appended r.
 func (f *facts) appendOf(r record) (e entry, ok bool) {
 	e, ok = f.requests[r.Body]
 	if f.stream == keyedStream {
@@ -275,16 +278,16 @@ func (f *facts) appendOf(r record) (e entry, ok bool) {
 	return e, ok
 }
 
-// archivedBefore reports whether the archive was seen to reach an id by a moment.
+// archivedBefore reports whether the archive was seen to reach an ID by a moment.
 func (f *facts) archivedBefore(at id, moment int64) bool {
 	return slices.ContainsFunc(f.marks, func(m entry) bool { return m.Ended < moment && !m.ID.Less(at) })
 }
 
-// story returns the entries that show a violation: all about its record, the losses and
-// faults in that time, and the processes that died.
-func (f *facts) story(v violation) []entry {
+// excerpt selects the entries that explain a violation: those about its record, and the faults,
+// losses and exits around that time.
+func (f *facts) excerpt(v violation) []entry {
 	about := func(e entry) bool {
-		return v.body != "" && (e.Body == v.body || e.Once == v.body) || !v.id.IsZero() && e.ID == v.id && e.What != marked && e.What != positioned
+		return v.body != "" && (e.Body == v.body || e.IdempotencyKey == v.body) || !v.id.IsZero() && e.ID == v.id && e.What != marked && e.What != positioned
 	}
 	var told []entry
 	first := v.at

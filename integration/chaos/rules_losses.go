@@ -15,7 +15,7 @@ const (
 	fewTrimmed = 10
 )
 
-// lossesReported asks that the process that appended a lost record reports it. If that process has the
+// lossesReported checks that the process that appended a lost record reports it. If that process has the
 // archive, the report is certain.
 func lossesReported(f *facts) (found []violation) {
 	gone := f.gone()
@@ -32,9 +32,9 @@ func (f *facts) hadTwoChecks(by string, from, to int64) bool {
 	return f.hadTime(by, twoChecks+commandsOfChecks*f.roundTrip(by, from, min(to, from+10*second)), from, to)
 }
 
-// gone returns the appends with an id that the log does not have, and that has not expired.
+// gone returns the appends with an ID that the log does not have, and that has not expired.
 func (f *facts) gone() []entry {
-	return slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return !f.expired.Less(e.ID) || f.in[e.ID] != "" })
+	return slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return !f.expired.Less(e.ID) || f.bodyByID[e.ID] != "" })
 }
 
 func (f *facts) reportedByWriter(e entry) bool {
@@ -43,15 +43,15 @@ func (f *facts) reportedByWriter(e entry) bool {
 	})
 }
 
-// noTimeToReport reports whether a writer could not make two checks after a fault that may have taken its
-// record. It has ended, or the place of the record has left the archive.
+// noTimeToReport reports whether the writer had too little time to detect the loss of its record,
+// before it exited or the record's range moved to the bucket.
 func (f *facts) noTimeToReport(e entry) bool {
 	deadline, limited := f.exits[e.By]
 	if at, left := f.leftArchive(e.ID); left && f.hasArchive(e.By) && (!limited || at < deadline) {
 		deadline, limited = at, true
 	}
 	return limited && slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return f.mayTake(fault, e) && !f.hadTwoChecks(e.By, fault.Ended, deadline)
+		return f.mayLose(fault, e) && !f.hadTwoChecks(e.By, fault.Ended, deadline)
 	})
 }
 
@@ -60,7 +60,7 @@ func (f *facts) noTimeToReport(e entry) bool {
 func (f *facts) leftToArchiver(e entry) bool {
 	for _, back := range f.faults {
 		if back.Since <= everything || !slices.ContainsFunc(f.faults, func(loss entry) bool {
-			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayTake(loss, e) && !f.hadTwoChecks(e.By, loss.Ended, back.Began)
+			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayLose(loss, e) && !f.hadTwoChecks(e.By, loss.Ended, back.Began)
 		}) {
 			continue
 		}
@@ -76,8 +76,9 @@ func (f *facts) leftToArchiver(e entry) bool {
 	return false
 }
 
-// belowWatermark reports whether a writer without the archive appended a record while Redis came back from a loss,
-// and the archiver reports it. That writer cannot know that its id is below the archive's watermark.
+// belowWatermark reports whether a writer without the archive appended a record while Redis came
+// back from a loss, and the archiver reports it. That writer cannot know that its ID is below the
+// archive's watermark.
 func (f *facts) belowWatermark(e entry) bool {
 	duringLoss := slices.ContainsFunc(f.faults, func(loss entry) bool {
 		return loss.Since != 0 && e.Began <= loss.Ended && loss.Began <= e.Ended
@@ -91,14 +92,14 @@ func (f *facts) belowWatermark(e entry) bool {
 // it. Such a loss leaves no mark, so a writer without the archive can take it for the first trim.
 func (f *facts) lostWhileYoung(e entry) bool {
 	young := slices.ContainsFunc(f.faults, func(loss entry) bool {
-		return f.mayTake(loss, e) && !slices.ContainsFunc(f.all(folded), func(fold entry) bool { return fold.Ended < loss.Began })
+		return f.mayLose(loss, e) && !slices.ContainsFunc(f.all(archivedBatch), func(fold entry) bool { return fold.Ended < loss.Began })
 	})
 	return !f.hasArchive(e.By) && young && slices.ContainsFunc(f.losses, func(l entry) bool {
 		return l.Group == "" && !l.Uncertain && l.holds(e.ID)
 	})
 }
 
-// leftArchive reports whether the archive has dropped the records up to an id, and when it was last seen
+// leftArchive reports whether the archive has dropped the records up to an ID, and when it was last seen
 // not to have.
 func (f *facts) leftArchive(at id) (moment int64, left bool) {
 	for _, m := range f.marks {
@@ -114,14 +115,14 @@ func (f *facts) leftArchive(at id) (moment int64, left bool) {
 // trimmedUnseen reports whether another program may have trimmed a record, and only a few with it.
 func (f *facts) trimmedUnseen(e entry, gone []entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		if fault.Reply != trimming || !f.mayTake(fault, e) {
+		if fault.Reply != trimming || !f.mayLose(fault, e) {
 			return false
 		}
-		return len(slices.DeleteFunc(slices.Clone(gone), func(e entry) bool { return e.Reply != ok || !f.mayTake(fault, e) })) <= fewTrimmed
+		return len(slices.DeleteFunc(slices.Clone(gone), func(e entry) bool { return e.Reply != ok || !f.mayLose(fault, e) })) <= fewTrimmed
 	})
 }
 
-// reportsAreTrue asks that a certain report holds no record of the log, and that a fault explains each report.
+// reportsAreTrue checks that a certain report holds no record of the log, and that a fault explains each report.
 func reportsAreTrue(f *facts) (found []violation) {
 	gone := f.gone()
 	for _, l := range f.losses {
@@ -140,11 +141,12 @@ func reportsAreTrue(f *facts) (found []violation) {
 
 // storedLate reports whether Redis lost a record that an archiver had read, and stored a second later or more.
 func (f *facts) storedLate(r record, report entry) bool {
-	return f.onItsWay(r, report) && !f.archivedBefore(r.ID, report.Ended-second/2)
+	return f.lostWhileArchiving(r, report) && !f.archivedBefore(r.ID, report.Ended-second/2)
 }
 
-// hasCause reports whether a fault explains a report. The history has the id of each record of the main stream,
-// so there a certain report also needs a record that is gone, or a writer that ended before its reply.
+// hasCause reports whether a fault explains a loss report. In the main stream, where all IDs are
+// known, a certain report must also cover a missing record or a writer that exited during an
+// append.
 func (f *facts) hasCause(l entry, gone []entry) bool {
 	switch {
 	case l.Uncertain && f.inDoubt(l):
@@ -163,10 +165,10 @@ func withoutCause(l entry) violation {
 	return violation{id: l.To, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s without a cause: %s", l.By, span(l.After, l.To), l.Text)}
 }
 
-// plainIsHandled judges the stream without an archive by what its group was given.
+// plainIsHandled checks the stream without an archive by what its group was given.
 func plainIsHandled(f *facts) (found []violation) {
 	given := map[string][]id{}
-	for at, entries := range f.given["a"] {
+	for at, entries := range f.deliveries["a"] {
 		given[entries[0].Body] = append(given[entries[0].Body], at)
 	}
 	skips := slices.DeleteFunc(slices.Clone(f.losses), func(l entry) bool { return l.Group == "" || !f.maySkip(l) })
@@ -215,8 +217,9 @@ func (f *facts) skipped(e entry, reports []entry) bool {
 	})
 }
 
-// lettersAreKept compares the dead stream with the records that the handler has rejected. If Redis loses
-// a letter, the group gets its record again: a position does not cover it until the letter is archived.
+// lettersAreKept compares the dead-letter stream with the records that the handler has rejected. If
+// Redis loses a letter, the group gets its record again: a position does not cover it until the
+// letter is archived.
 func lettersAreKept(f *facts) (found []violation) {
 	kept := map[string]bool{}
 	for _, l := range f.letters {
@@ -226,9 +229,9 @@ func lettersAreKept(f *facts) (found []violation) {
 		}
 	}
 	for _, group := range []string{deadGroup, orderedGroup} {
-		for _, given := range f.given[group] {
+		for _, given := range f.deliveries[group] {
 			e := given[len(given)-1]
-			if isPoison(e.Body) && !kept[e.Body] && f.in[e.ID] != "" && !f.letterLost(e) {
+			if isPoison(e.Body) && !kept[e.Body] && f.bodyByID[e.ID] != "" && !f.letterLost(e) {
 				found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "its dead letter is gone, and no event reports the loss"})
 			}
 		}
@@ -241,11 +244,12 @@ func (f *facts) letterLost(e entry) bool {
 	e.Ended += 10 * second // the letter follows the rejection
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
 		_, stored := f.positionBefore(e.Group, fault.Began)
-		return !stored && fault.forgets(e, e.ID, f.end())
+		return !stored && fault.mayUndo(e, e.ID, f.end())
 	})
 }
 
-// newestBy returns the newest id that a writer was given by a moment. It is ahead of the time after a leap of the clock.
+// newestBy returns the newest ID that a writer was given by a moment. It is ahead of the time after
+// a jump of the clock.
 func (f *facts) newestBy(moment int64) (newest id) {
 	for _, e := range f.replies {
 		if e.Ended < moment {
@@ -255,7 +259,7 @@ func (f *facts) newestBy(moment int64) (newest id) {
 	return newest
 }
 
-// holds reports whether an id is in the range of the entry.
+// holds reports whether an ID is in the range of the entry.
 func (e entry) holds(at id) bool { return e.After.Less(at) && !e.To.Less(at) }
 
 // lossBetween reports whether Redis may have lost records between two moments.
@@ -263,8 +267,8 @@ func (f *facts) lossBetween(from, to int64) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool { return fault.Since != 0 && fault.Began < to && from < fault.Ended })
 }
 
-// inDoubt reports whether Redis has restarted, or may have lost records, before a report, and the process has had
-// little time since. A process without the archive cannot know that a restart, or a rewind, was harmless.
+// inDoubt reports whether a loss report came soon after a restart or rewind of Redis. A process
+// without the archive cannot tell that such an event was harmless.
 func (f *facts) inDoubt(l entry) bool {
 	within := 10 * second
 	if f.stream == briefStream {
@@ -277,8 +281,8 @@ func (f *facts) inDoubt(l entry) bool {
 	})
 }
 
-// endedWithin reports whether a process has ended in the time of a range: then there may be records whose
-// writer had no reply.
+// endedWithin reports whether a writer exited during the reported range, so that the range may
+// contain records that the history does not know.
 func (f *facts) endedWithin(l entry) bool {
 	for by, at := range f.exits {
 		if f.jobs[owner(by)].Writers > 0 && at < l.Ended && !f.newestBy(at+second).Less(l.After) {
