@@ -334,3 +334,25 @@ func TestRules(t *testing.T) {
 		})
 	}
 }
+
+func TestReadBeyondTheEndIsAllowedOnlyUntilTheNextAppend(t *testing.T) {
+	start := sound()[0].ID
+	write := entry{What: appended, Reply: ok, Body: "lost", ID: start, Began: 10, Ended: 11}
+	wipe := entry{What: faulted, Since: everything, Began: 20, Ended: 21}
+	next := entry{What: appended, Reply: ok, Body: "next", ID: start.Next(), Began: 30, Ended: 31}
+	watermark := entry{What: marked, ID: start, Began: 12, Ended: 13}
+	read := entry{What: windowed, After: start.Prev(), Text: "beyond the end", Began: 40, Ended: 41}
+	for name, test := range map[string]struct {
+		history []entry
+		allowed bool
+	}{
+		"after a loss":            {[]entry{write, wipe, read}, true},
+		"without a loss":          {[]entry{write, read}, false},
+		"the record was archived": {[]entry{write, watermark, wipe, read}, false},
+		"after another append":    {[]entry{write, wipe, next, read}, false},
+	} {
+		if got := indexHistory(test.history).startsAtLostRecord(read); got != test.allowed {
+			t.Errorf("%s: allowed is %t, want %t", name, got, test.allowed)
+		}
+	}
+}
