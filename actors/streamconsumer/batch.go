@@ -79,7 +79,7 @@ func (b *batcher) run(ctx context.Context, closed *batch) error {
 	slices.SortFunc(closed.deliveries, func(x, y evtlog.Delivery) int { return x.ID.Compare(y.ID) })
 	err := b.handle(ctx, closed.deliveries)
 	if _, dead := errors.AsType[*evtlog.DeadError](err); dead && len(closed.deliveries) > 1 {
-		return errors.New(err.Error())
+		return errors.New(err.Error()) // retry the records one by one, because it is unknown which one is bad
 	}
 	return err
 }

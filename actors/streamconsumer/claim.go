@@ -27,7 +27,7 @@ type idleness struct {
 	same, skips int
 }
 
-// checked notes the result of a check. waits is true if the group's next record is not due.
+// checked records the result of a check. waits is true if the group's next record is not due yet.
 func (i *idleness) checked(g redislog.GroupState, waits bool) {
 	i.same++
 	if g != i.state || g.Lagging && !waits || g.Pending {
@@ -65,7 +65,7 @@ func (c *claimSchedule) checked(g redislog.GroupState, waits bool) {
 // keepsTrimmed reports whether a record that another program has trimmed stays pending for the archiver.
 func (c *claimSchedule) keepsTrimmed() bool { return c.cursor.KeepTrimmed }
 
-// claimed schedules the next claim. It follows at once if this one has found records.
+// claimed schedules the next claim, which is due immediately if this claim found records.
 func (c *claimSchedule) claimed(found int) {
 	c.at = time.Now()
 	if found == 0 {
@@ -76,10 +76,10 @@ func (c *claimSchedule) claimed(found int) {
 // skipped schedules the next claim of an idle group.
 func (c *claimSchedule) skipped() { c.at = time.Now().Add(idleStride * c.interval) }
 
-// groupMoved forgets the checks so far.
+// groupMoved resets the idle detection after a seek.
 func (c *claimSchedule) groupMoved() { c.idle = idleness{} }
 
-// endIdleness returns to the usual checks.
+// endIdleness makes an idle group resume its full checks.
 func (c *claimSchedule) endIdleness() {
 	if c.idle.reached() {
 		c.idle = idleness{}
@@ -104,7 +104,7 @@ func (m *member) claimUnlessIdle() error {
 	return m.claimIdle()
 }
 
-// idleGroup describes the group in the stream that it reads.
+// idleGroup returns the group's state in the stream that it currently reads, live or catch-up.
 func (m *member) idleGroup() (redislog.GroupInfo, error) {
 	if m.claims.idle.state.Lagging {
 		return m.ports.log.CatchUpInfo(m.ctx)

@@ -14,11 +14,11 @@ const cleanupTimeout = 5 * time.Second
 // connection is the member's private connection, with the state that passes from one connection to the next.
 type connection struct {
 	count  *counters
-	reader groupReader // the last one, even after its end
+	reader groupReader // the most recent reader, kept after it has closed
 	// maxBytes is the server's limit for the records that wait for another attempt.
 	maxBytes int
 
-	handled          []evtid.ID // to be acknowledged, of the deliveries that ended last
+	handled          []evtid.ID // handled records whose acknowledgements are not queued yet
 	repliedAt        time.Time
 	previousReadEnds time.Time // until then, a blocked read of the previous connection may still receive records
 	acked, missed    int64     // the counts of reader so far
@@ -88,8 +88,8 @@ func (c *connection) countAcks() {
 	c.acked, c.missed = acked, missed
 }
 
-// serve works on one connection until it breaks or the consumer stops. The workers continue if
-// it breaks.
+// serve connects, joins the group and runs the loop until the connection breaks or the consumer
+// stops. Running handlers are not affected by a broken connection.
 func (m *member) serve() error {
 	err := m.leaseName()
 	if errors.Is(err, errStandby) {

@@ -96,7 +96,7 @@ func (m *member) admitDelay() error {
 
 // dueSchedule decides when the member of a delayed group reads again. The zero value reads at once.
 type dueSchedule struct {
-	// delay, next and readAt are those of the last read. delay is zero if they may be out of date.
+	// delay, next and readAt describe the last read. A zero delay forces another read.
 	delay  time.Duration
 	next   redislog.NextDue
 	readAt time.Time
@@ -121,7 +121,7 @@ func (s *dueSchedule) read(delay time.Duration, next redislog.NextDue, now time.
 // waits reports whether the next record was not due at the last read.
 func (s *dueSchedule) waits() bool { return s.next.Wait > 0 }
 
-// forget makes the member read again, because the group may have another next record.
+// forget forces another read, because the group's next record may have changed.
 func (s *dueSchedule) forget() { s.delay = 0 }
 
 // nextRead returns when to read again, or the zero time if the member should wait for a new record.
@@ -201,7 +201,8 @@ func (m *member) heartbeat() error {
 	return nil
 }
 
-// awaitRecord waits for a new record in a group that has read all. A stop ends a long wait, as in receive.
+// awaitRecord blocks until a record is appended, when the group has read everything. If the
+// consumer stops during a long wait, the connection is closed to end it.
 func (m *member) awaitRecord(block time.Duration) error {
 	if block > blockWhileHandling {
 		defer context.AfterFunc(m.ctx, func() { _ = m.conn.reader.Close() })()

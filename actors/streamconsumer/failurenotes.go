@@ -42,7 +42,7 @@ func (n *failureNotes) failed(id evtid.ID, text string, due time.Time) {
 	n.set(id, failureNote{text: text[:min(len(text), redislog.MaxReason)], due: due})
 }
 
-// finished notes the end of a record that was delivered before.
+// finished schedules the removal of the note of a record that needs no more attempts.
 func (n *failureNotes) finished(id evtid.ID) {
 	delete(n.unsent, id)
 	if n.stored.Load() {
@@ -61,7 +61,7 @@ func (n *failureNotes) changes(now time.Time) (changes []redislog.FailureChange)
 	return changes
 }
 
-// sent notes the result of a write. After an error it keeps the failures for the next one.
+// sent records the result of a write. After an error, the failures are kept for the next write.
 func (n *failureNotes) sent(err error, now time.Time) {
 	for id, note := range n.unsent {
 		if !note.finished {

@@ -18,7 +18,7 @@ const unservedAfter = 5 * time.Second
 type cause uint8
 
 const (
-	causeLimit      cause = iota // failed records, or the order, keep it from reading new ones
+	causeLimit      cause = iota // too many failed or blocked records prevent further reads
 	causeLagging                 // no process fills its catch-up stream
 	causeSuspects                // it holds back records that may have crashed a process
 	causeUnarchived              // the records that it has read wait for the archive
@@ -48,14 +48,15 @@ func (h *health) send() { h.report(errors.Join(h.reasons[:]...)) }
 // maxWaitingBytes returns the size of waiting records at which the member reads no new records.
 func (m *member) maxWaitingBytes() int { return min(m.conn.maxBytes, m.memory.MaxWaiting()) }
 
-// reportWaiting takes the larger size, because the failed records of an ordered group also count as blocked.
+// reportWaiting reports the size of the waiting records to the shared memory budget. It uses the
+// larger of two sizes, because an ordered group counts its failed records as blocked too.
 func (m *member) reportWaiting(l load) {
 	_, failedBytes := m.retries.size()
 	m.memory.SetWaiting(max(failedBytes, l.blockedBytes))
 }
 
-// atLimit reports whether so many failed records wait that no new ones may be read. No trim
-// removes a pending record, so they would fill Redis.
+// atLimit reports whether so many failed records are waiting that the member must stop reading.
+// Pending records are never trimmed, so without a limit they would fill Redis.
 func (m *member) atLimit() bool {
 	records, bytes := m.retries.size()
 	return records >= m.cfg.MaxWaiting || bytes >= m.maxWaitingBytes()
