@@ -220,7 +220,8 @@ func (e *ConflictError) Unwrap() error { return ErrConflict }
 // moved to a bucket (see package archive/history) or lost. The zero Floor means that the archive
 // stores every archived record.
 //
-// Deleted and Dropped never decrease, and Deleted <= Dropped <= the stream's watermark.
+// Deleted and Dropped never decrease, and Deleted <= Dropped <= the ID of the newest archived
+// record.
 type Floor struct {
 	// Deleted is the ID up to which, inclusively, records have expired or been deleted permanently.
 	Deleted evtid.ID `json:"deleted,omitzero"`
@@ -240,9 +241,10 @@ type Floor struct {
 // deleted, so that they can be read only from the bucket.
 func (f Floor) NeedsBucket() bool { return f.Deleted.Less(f.Dropped) }
 
-// HasRecords reports whether a stream with this floor and the given watermark can still contain
-// archived records, either in the archive or in the bucket. It returns false if nothing was ever
-// archived, or if everything up to the watermark has expired or been deleted.
+// HasRecords reports whether a stream with this floor and the given watermark (the ID of its newest
+// archived record) can still contain archived records, either in the archive or in the bucket. It
+// returns false if nothing was ever archived, or if everything up to the watermark has expired or
+// been deleted.
 func (f Floor) HasRecords(watermark evtid.ID) bool { return f.Deleted.Less(watermark) }
 
 // A Span is an inclusive range of record IDs.

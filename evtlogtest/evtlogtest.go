@@ -132,8 +132,9 @@ func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[
 }
 
 // Drain waits until every group with a consumer in rt has handled all the records in its stream,
-// including records that handlers append in the meantime. After 10 seconds, Drain fails the test
-// with the name of an unfinished group and its handler's last error.
+// including records that handlers append in the meantime. It does not wait for records whose delay
+// has not passed; see [Age]. After 10 seconds, Drain fails the test with the name of an unfinished
+// group and its handler's last error.
 //
 // If a handler keeps failing, Drain waits until the record is dead-lettered. To test that case,
 // configure the consumer with a short RetryMin and a small MaxDeliveries.

@@ -14,8 +14,8 @@ import (
 )
 
 // Last returns the ID of the newest record in Redis or the archive, or the zero ID if the stream is
-// empty. Use the result for [evtlog.Precondition.IfLast]. With [Commit], Last considers only
-// archived records. It returns the same errors as [Stream.Read].
+// empty. Use the result for [evtlog.Precondition.IfLast]. With [Commit] durability, Last considers
+// only archived records. It returns the same errors as [Stream.Read].
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
 	return s.last(ctx, "")
 }
@@ -93,7 +93,8 @@ func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.
 	return a
 }
 
-// sendAtomic submits an atomic append to the publisher. With Commit, it also waits for the archive.
+// sendAtomic submits an atomic append to the publisher. With Commit durability, it also waits for
+// the archive.
 func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publisher.Log) (id evtlog.ID, duplicate bool, err error) {
 	a.Window = s.idempotencyWindow()
 	id, duplicate, err = s.writer.AppendAtomic(ctx, a, log)

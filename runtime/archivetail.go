@@ -17,9 +17,9 @@ import (
 // tailTimeout limits one wait for the archive. Redis may have lost the record that the wait is for.
 const tailTimeout = time.Second
 
-// archiveTail reads the newly archived records of a stream with Commit, once for all followers of the
-// process. Because the records come from the archive, followers neither see a record that Redis loses nor
-// miss a record that is archived after the loss.
+// archiveTail reads the newly archived records of a stream with Commit durability, once for all
+// followers of the process. Because the records come from the archive, followers neither see a
+// record that Redis loses nor miss a record that is archived after the loss.
 //
 // Redis only signals when to read. Archive nodes serve a limited number of reads, so an idle stream
 // must not keep one open. The zero value is ready, and is safe for concurrent use.

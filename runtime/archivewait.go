@@ -34,7 +34,7 @@ var (
 
 // WaitArchived waits until the record with the given ID is in the archive, where it survives the
 // loss of Redis. It asks the archiver, which may run in another process, to archive immediately.
-// With [Commit], every append already does this.
+// With [Commit] durability, every append already does this.
 //
 // WaitArchived returns [evtlog.ErrNotArchived] if the archive has moved past the ID without storing
 // the record, and an [*evtlog.ConfigError] if the stream has no archive. After any other error,
@@ -132,8 +132,8 @@ func (s *Stream) isMissingEverywhere(ctx context.Context, id evtid.ID) bool {
 // acceptedByRedis reports whether an append that returned err has stored its record in Redis.
 func acceptedByRedis(err error) bool { return err == nil || errors.Is(err, evtlog.ErrNotReplicated) }
 
-// confirm turns the publisher's result into the result of the append. With [Commit], it waits for
-// the archive.
+// confirm turns the publisher's result into the result of the append. With [Commit] durability, it
+// waits for the archive.
 func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 	if s.cfg.Durability != Commit || !acceptedByRedis(err) {
 		return err

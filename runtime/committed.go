@@ -12,13 +12,15 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// With Commit, the log that users see is the archive. A record that only Redis stores may be lost, and
-// its writer then appends it again under another ID, so nobody may act on such a record.
+// With Commit durability, the log that users see is the archive. A record that only Redis stores
+// may be lost, and its writer then appends it again under another ID, so nobody may act on such a
+// record.
 //
 // Stream.reader still includes unarchived records, because preconditions and lags depend on them.
 
-// hidesUnarchived reports whether the user has opened the stream with Commit. A dead-letter stream has
-// that durability only so that it is archived promptly: its appends do not wait, and it may lack an archive.
+// hidesUnarchived reports whether the user has opened the stream with Commit durability. A
+// dead-letter stream has that durability only so that it is archived promptly: its appends do not
+// wait, and it may lack an archive.
 func (s *Stream) hidesUnarchived() bool {
 	return s.cfg.Durability == Commit && s.role != deadLetterRole
 }
@@ -102,7 +104,7 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 }
 
 // publisherArchiveWait returns the function with which the publisher waits for the archive, or nil
-// without Commit.
+// without Commit durability.
 func (s *Stream) publisherArchiveWait() func(context.Context, evtid.ID) error {
 	if !s.hidesUnarchived() {
 		return nil

@@ -32,9 +32,9 @@ type Consumer struct {
 // If Redis is new or has restarted, a consumer with an archive joins only after the archive has
 // replied, because the group's position may have to be restored.
 //
-// With [Commit], creating a group with [evtlog.FromNew] waits until the skipped records are
-// archived, so that a subsequent read returns them. After six seconds, Consume logs a warning and
-// stops waiting.
+// With [Commit] durability, creating a group with [evtlog.FromNew] waits until the skipped records
+// are archived, so that a subsequent read returns them. After six seconds, Consume logs a warning
+// and stops waiting.
 //
 // If the stream has never had a record, its name may be misspelt, so a warning is logged:
 // immediately for a read-only stream, and otherwise after 30 seconds.

@@ -18,8 +18,8 @@ const drainPoll = 20 * time.Millisecond
 // group that is behind. Drain does not wait for the archive; call [Stream.ArchiveAndTrim] for that.
 func (rt *Runtime) Drain(ctx context.Context) error { return drain(ctx, rt.Consumers) }
 
-// Drain waits until the consumer's group has acknowledged all due records. See [Runtime.Drain] for
-// details.
+// Drain waits until the consumer's group has acknowledged all records, except those whose
+// [ConsumerConfig.Delay] has not passed. See [Runtime.Drain] for details.
 func (c *Consumer) Drain(ctx context.Context) error {
 	return drain(ctx, func() []*Consumer { return []*Consumer{c} })
 }

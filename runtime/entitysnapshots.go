@@ -64,8 +64,8 @@ func (d diskSnapshots) Snapshot(_ context.Context, key string) ([]byte, error) {
 	return data, nil
 }
 
-// SetSnapshot waits for the archive even without [Commit], because the file would survive a crash that
-// loses the unarchived records.
+// SetSnapshot waits for the archive even without [Commit] durability, because the file would
+// survive a crash that loses the unarchived records.
 func (d diskSnapshots) SetSnapshot(ctx context.Context, key string, s entitylog.Snapshot) error {
 	ctx, cancel := context.WithTimeout(ctx, snapshotArchiveTimeout)
 	defer cancel()

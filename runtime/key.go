@@ -99,7 +99,8 @@ func (k *Key) AppendAtomic(ctx context.Context, precondition evtlog.Precondition
 	return k.stream.appendAtomic(ctx, k.name, precondition, records)
 }
 
-// Resolve determines the outcome of an uncertain append. It is the same as [Stream.Resolve].
+// Resolve determines the outcome of an append that returned an [*evtlog.UncertainError]. It returns
+// nil if the record was written. See [Stream.Resolve] for the errors.
 func (k *Key) Resolve(ctx context.Context, id evtlog.ID) error { return k.stream.Resolve(ctx, id) }
 
 // WaitArchived waits until a record is in the archive. It is the same as [Stream.WaitArchived].

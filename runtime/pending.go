@@ -200,8 +200,8 @@ func (g *Group) notPending(record evtlog.ID) error {
 // time. In an ordered group, the key continues when that handler has returned.
 //
 // DeadLetterNow returns [evtlog.ErrNotPending] if the group has finished the record or has not read
-// it. After any other error, call it again if the record is still pending. With [Commit], it
-// returns after the dead letter is archived.
+// it. After any other error, call it again if the record is still pending. With [Commit]
+// durability, it returns after the dead letter is archived.
 func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter, error) {
 	if err := g.checkNotForeign(ctx); err != nil {
 		return DeadLetter{}, err
@@ -236,8 +236,8 @@ func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter
 	return letter, nil
 }
 
-// ackDeadLettered acknowledges the record of a new dead letter. With [Commit], it waits until the
-// dead letter is archived.
+// ackDeadLettered acknowledges the record of a new dead letter. With [Commit] durability, it waits
+// until the dead letter is archived.
 func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter) error {
 	s := g.stream
 	if err := g.change(ctx, func() error { return s.redis.Group(g.name).ReleasePending(ctx, l.Origin, l.ID) }); err != nil {

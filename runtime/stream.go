@@ -191,8 +191,8 @@ func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 }
 
 // Read returns the records in the window w, combining the archive and Redis without gaps or
-// duplicates. The zero Window selects all records. With [Commit], the read ends at the newest
-// archived record. See [evtlog.Reader] for the errors.
+// duplicates. The zero Window selects all records. With [Commit] durability, the read ends at the
+// newest archived record. See [evtlog.Reader] for the errors.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return s.read(ctx, "", w)
 }

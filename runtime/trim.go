@@ -11,16 +11,17 @@ import (
 )
 
 // Trim removes from Redis the records that the policy keep does not retain, and returns how many it
-// removed. It trims once and exactly, regardless of keep.Exact, and does not change
-// [StreamConfig.Retention]. Any process may call it.
+// removed. The trim is always exact, as if keep.Exact were set. It happens only once and does not
+// change [StreamConfig.Retention]. Any process may call it.
 //
 // If the stream has an archive, the records are archived first and remain available to readers and
-// groups. Trim removes nothing if the archive is unavailable, is behind the watermark published in
-// Redis, or appears to belong to another deployment.
+// groups. Trim returns an error and removes nothing if the archive is unavailable, lacks records
+// that Redis regards as archived, or appears to belong to another deployment.
 //
 // Without an archive the records are permanently lost, and a group that had not read them reports
-// the loss. Trim then fails if another process archives the stream. It also fails on a read-only
-// stream without an archive, because the writer might have one.
+// the loss. To prevent accidents, Trim fails if you opened the stream without an archive while
+// another process archives it. It also fails on a read-only stream without an archive, because the
+// writer might have one.
 //
 // A stream adopted from another application is trimmed only as far as that application's groups
 // have consumed it, and the error names the slowest group. The zero Keep, which keeps everything,

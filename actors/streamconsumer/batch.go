@@ -88,6 +88,7 @@ func (b *batcher) run(ctx context.Context, closed *batch) error {
 // it for the same key. These followers join the same batch and share its result, so that a busy key
 // can fill a batch. Only first attempts can be followers, and each occupies a worker's slot. After a failure,
 // the followers return to the front of their key and are retried one at a time.
+
 // followers contains the deliveries that share the handler call of an earlier delivery.
 type followers struct {
 	deliveries []*delivery

@@ -22,8 +22,8 @@ type game struct {
 // startGame opens the game's streams, and starts its entities and consumer groups, which run until
 // rt stops. length is the duration of a round.
 func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (*game, error) {
-	// With Commit, a command returns after its events are on disk. Redis keeps the newest 1,000
-	// records, and older records are read from the archive.
+	// With Commit durability, a command returns after its events are on disk. Redis keeps the
+	// newest 1,000 records, and older records are read from the archive.
 	cfg := runtime.StreamConfig{Name: "codemojex/rounds", Durability: runtime.Commit, Retention: evtlog.KeepLast(1000)}
 	log, err := rt.Open(ctx, cfg)
 	if err != nil {

@@ -249,7 +249,7 @@ func (f *facts) mayLose(fault, e entry) bool {
 	return fault.mayUndo(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began) && !f.survivesAnyFault(e)
 }
 
-// survivesAnyFault reports whether a data directory acknowledged an append with Commit.
+// survivesAnyFault reports whether a data directory acknowledged an append with Commit durability.
 func (f *facts) survivesAnyFault(e entry) bool { return f.onDirectory && f.committed(e) }
 
 // mayUndo reports whether the fault e may have made Redis lose the record at, which call wrote. It

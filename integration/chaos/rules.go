@@ -214,12 +214,13 @@ func acknowledgedIsThere(f *facts) (found []violation) {
 	return found
 }
 
-// committed reports whether an append was acknowledged with Commit.
+// committed reports whether an append was acknowledged with Commit durability.
 func (f *facts) committed(e entry) bool {
 	return e.Reply == ok && f.hasCommit(e.By)
 }
 
-// hasCommit reports whether a process has opened the stream with Commit. For the browser, its server counts.
+// hasCommit reports whether a process has opened the stream with Commit durability. For the
+// browser, its server counts.
 func (f *facts) hasCommit(by string) bool {
 	if owner(by) == browser {
 		return len(f.workers(func(j job) bool { return j.Read && j.commits(f.stream) })) > 0
@@ -530,7 +531,7 @@ func (f *facts) wasVisible(reply, read entry) bool {
 }
 
 // inFlight reports whether Redis had just lost a record that an archiver had read, and was
-// archiving during the read of a window without Commit.
+// archiving during the read of a window without Commit durability.
 func (f *facts) inFlight(at id, window entry) bool {
 	return !f.onDirectory && !f.hasCommit(window.By) && !f.archivedBefore(at, window.Began) && slices.ContainsFunc(f.faults, func(fault entry) bool {
 		return fault.Since != 0 && fault.Began < window.Ended && window.Began < fault.Ended+second+f.slowness(fault.Began, window.Began)

@@ -20,7 +20,8 @@ type plan struct {
 	persistence string
 	// cluster is true if the archive has three nodes; else it is one file.
 	cluster bool
-	// commit is true if the processes with the archive append to all streams with Commit.
+	// commit is true if the processes with the archive append to all streams with Commit
+	// durability.
 	commit bool
 	// lowMemory is true if the in-process Redis has so little memory that it evicts archived records.
 	lowMemory bool

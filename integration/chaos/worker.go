@@ -32,7 +32,8 @@ type job struct {
 	// Dir is the directory for embedded.Start, in a directory plan.
 	Dir string
 	// Writers is the number of goroutines that append. Keep is the retention in records. If
-	// ArchiveBatch is set, the worker archives in batches of that size, or immediately with Commit.
+	// ArchiveBatch is set, the worker archives in batches of that size, or immediately with Commit
+	// durability.
 	Writers      int
 	Keep         int64
 	ArchiveBatch int

@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// maxWaitingCalls is the maximum number of calls that may wait for one key.
+// maxWaitingCalls is the number of waiting calls at which a key rejects new ones.
 const maxWaitingCalls = 1000
 
 // call is one call of Do, DoOnce or State.

@@ -120,8 +120,9 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 // countTimeout limits how long a dry run waits for the archive.
 const countTimeout = 10 * time.Second
 
-// prepareCount waits until reads return all records in Redis, or adds a warning. With [runtime.Commit],
-// reads omit unarchived records, which an erasure or a trim would still remove.
+// prepareCount waits until reads return all records in Redis, or adds a warning. With
+// [runtime.Commit] durability, reads omit unarchived records, which an erasure or a trim would
+// still remove.
 func (sys *System) prepareCount(ctx context.Context, s *runtime.Stream) {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()

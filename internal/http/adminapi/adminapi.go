@@ -85,16 +85,16 @@ func (a *API) Stop(ctx context.Context) {
 	}
 }
 
-// newSystem returns the environment in which a caller with the given right runs operations. Streams
-// outside the catalog require operation.Remove, the highest right. The caller must close the
+// newSystem returns the environment in which a caller with the given permission runs operations. Streams
+// outside the catalog require operation.Remove, the highest permission. The caller must close the
 // result.
-func (a *API) newSystem(right operation.Permission) *operation.System {
+func (a *API) newSystem(permission operation.Permission) *operation.System {
 	sys := &operation.System{Served: a.cfg.Runtime, Start: a.startTemporary, Archive: a.cfg.Archive, ListArchived: a.ArchivedStreams, StoresMatch: true}
 	if a.cfg.Catalog != nil {
 		sys.Delete = a.cfg.Catalog.Delete
 	}
-	if right < operation.Remove {
-		sys.MayOpen = func(name evtlog.StreamName) bool { return a.exposes(right, name) }
+	if permission < operation.Remove {
+		sys.MayOpen = func(name evtlog.StreamName) bool { return a.exposes(permission, name) }
 	}
 	return sys
 }
@@ -121,10 +121,10 @@ func (a *API) inCatalog(name evtlog.StreamName) bool {
 	return a.cfg.Catalog != nil && a.cfg.Catalog.Serves(name)
 }
 
-// exposes reports whether a caller with the given right may access a stream. The internal streams
+// exposes reports whether a caller with the given permission may access a stream. The internal streams
 // for dead letters and group positions follow the rule for their parent stream.
-func (a *API) exposes(right operation.Permission, name evtlog.StreamName) bool {
-	return right >= operation.Remove || a.inCatalog(backup.Root(name))
+func (a *API) exposes(permission operation.Permission, name evtlog.StreamName) bool {
+	return permission >= operation.Remove || a.inCatalog(backup.Root(name))
 }
 
 // ArchivedStreams lists the streams of the archive. Without an archive, the list is empty.

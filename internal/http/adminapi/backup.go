@@ -33,27 +33,27 @@ const (
 	flushSlotTimeout = time.Second
 )
 
-// ServeBackup responds with a tar backup of the streams that right may access. It first archives
+// ServeBackup responds with a tar backup of the streams that permission may access. It first archives
 // all records that were acknowledged before the request. If that fails for a stream, the backup is
 // still sent and lists what is missing. The caller must check that the client may fetch backups.
-func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Permission) {
+func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, permission operation.Permission) {
 	file := filestore.Of(a.cfg.Local)
 	if file == nil {
 		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
 		return
 	}
-	if err := a.checkBucketOfBackup(file, right); err != nil {
+	if err := a.checkBucketOfBackup(file, permission); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	omissions := a.flush(r.Context(), file, right)
+	omissions := a.flush(r.Context(), file, permission)
 	if len(omissions) > 0 { // a backup is most needed while something is broken
 		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", omissions)
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
-	hidden := func(name evtlog.StreamName) bool { return !a.exposes(right, name) }
+	hidden := func(name evtlog.StreamName) bool { return !a.exposes(permission, name) }
 	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Warnings: omissions}); err != nil {
 		a.cfg.Logger.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
@@ -62,23 +62,23 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operatio
 
 // checkBucketOfBackup returns an error if a stream has records in a bucket but no bucket is
 // configured. The server checks this at startup, but only for the streams that it serves.
-func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Permission) error {
+func (a *API) checkBucketOfBackup(file *filestore.Store, permission operation.Permission) error {
 	if a.cfg.Bucket != "" {
 		return nil
 	}
 	streams, err := file.Streams()
 	for _, stream := range streams {
-		if stream.Floor.NeedsBucket() && a.exposes(right, stream.Name) {
+		if stream.Floor.NeedsBucket() && a.exposes(permission, stream.Name) {
 			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
 		}
 	}
 	return err
 }
 
-// flush archives the current records, dead letters and group positions of the streams that right
+// flush archives the current records, dead letters and group positions of the streams that permission
 // may access. It returns a message for each stream that could not be archived completely.
-func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Permission) (omissions []string) {
-	streams, omissions := a.findEnds(ctx, file, right)
+func (a *API) flush(ctx context.Context, file *filestore.Store, permission operation.Permission) (omissions []string) {
+	streams, omissions := a.findEnds(ctx, file, permission)
 	for i, cause := range a.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
 		switch {
@@ -159,7 +159,7 @@ func checkArchivedThrough(ctx context.Context, file *filestore.Store, name evtlo
 
 // findEnds returns the current ends of the streams to back up, and messages about streams that were
 // omitted or could not be read.
-func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operation.Permission) (streams []streamEnds, unknown []string) {
+func (a *API) findEnds(ctx context.Context, file *filestore.Store, permission operation.Permission) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	names, err := a.streamsOfBackup(ctx, file)
@@ -167,7 +167,7 @@ func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operati
 		unknown = append(unknown, fmt.Sprintf("the streams could not all be listed: %v", err))
 	}
 	stored := len(names)
-	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(right, name) })
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(permission, name) })
 	if len(names) < stored {
 		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
 	}

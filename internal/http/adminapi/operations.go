@@ -25,10 +25,10 @@ const maxOperationBytes = 4 << 20
 type Sender struct {
 	// Name identifies the sender in the log.
 	Name string
-	// Right is the sender's permission. Denial is the error message for an operation that needs
+	// Permission is what the sender may do. Denial is the error message for an operation that needs
 	// more.
-	Right  operation.Permission
-	Denial string
+	Permission operation.Permission
+	Denial     string
 }
 
 func (a *API) newDecoders() decoders {
@@ -98,7 +98,7 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 		http.Error(w, fmt.Sprintf("the operation is rejected: %v; use the evtlog of this server's version", err), http.StatusBadRequest)
 		return
 	}
-	if from.Right < c.Needs() {
+	if from.Permission < c.Needs() {
 		http.Error(w, from.Denial, http.StatusForbidden)
 		return
 	}
@@ -106,7 +106,7 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 	w.Header().Set("Cache-Control", "no-store")
 	out := &replyWriter{w: w}
 	ctx := tier.WithProgress(r.Context(), func(step string) { out.send(operation.Reply{Progress: step}) })
-	outcome := a.run(ctx, c, from.Right)
+	outcome := a.run(ctx, c, from.Permission)
 	if c.Needs() > operation.Read {
 		a.cfg.Logger.Info("an operation has run", "name", operation.Name(c.Request), "from", from.Name, "failed", outcome.Error != "")
 	}
@@ -115,11 +115,11 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 
 // run executes an operation. It cancels the operation if the process stops. A change other than a
 // deletion is also cancelled if the process itself opens the stream.
-func (a *API) run(ctx context.Context, c call, right operation.Permission) *operation.Outcome {
+func (a *API) run(ctx context.Context, c call, permission operation.Permission) *operation.Outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(a.stopping, cancel)()
-	sys := a.newSystem(right)
+	sys := a.newSystem(permission)
 	_, isCheckup := c.Request.(doctor.Checkup)
 	_, isDeletion := c.Request.(operation.DeleteStream)
 	switch {

@@ -62,13 +62,14 @@ func (a *API) listen() error {
 // socketRoutes returns the handler of the admin socket. It requires no token, because anyone who
 // can connect could also modify the directory's files.
 func (a *API) socketRoutes() http.Handler {
-	owner := Sender{Name: "--data", Right: operation.Remove}
+	// The sender is named after the flag that selects the socket, and has the highest permission.
+	owner := Sender{Name: "--data", Permission: operation.Remove}
 	mux := http.NewServeMux()
 	handle := func(pattern string, timeout time.Duration, serve http.HandlerFunc) {
 		mux.Handle(pattern, httpio.Deadlines(serve, timeout))
 	}
 	handle("POST "+operation.Path, httpio.Timeout, func(w http.ResponseWriter, r *http.Request) { a.ServeOperation(w, r, owner) })
-	handle("GET "+BackupPath, BackupTimeout, func(w http.ResponseWriter, r *http.Request) { a.ServeBackup(w, r, owner.Right) })
+	handle("GET "+BackupPath, BackupTimeout, func(w http.ResponseWriter, r *http.Request) { a.ServeBackup(w, r, owner.Permission) })
 	handle("GET /", httpio.Timeout, a.serveStream)
 	handle("POST /", httpio.Timeout, a.serveAppend)
 	return mux
@@ -108,6 +109,6 @@ func (s *socket) stop(ctx context.Context) {
 	<-s.listenerClosed // wait even if ctx has ended, because closing later could unlink the next owner's socket
 	select {
 	case <-s.drained:
-	case <-ctx.Done(): // for example, an append waits for a full disk; it fails once the directory is closed
+	case <-ctx.Done(): // for example, an append is blocked because the disk is full; it fails once the directory is closed
 	}
 }

@@ -12,14 +12,15 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// smallOperationBytes is the size up to which a request takes no more memory than its connection, even when decoded.
+// smallOperationBytes is the largest request that limitLarge always admits. Decoding such a request
+// uses no more memory than the buffers of an idle connection.
 const smallOperationBytes = 2 << 10
 
 // operationsHandler returns the handler of [operation.Path].
 func (s *Server) operationsHandler() http.Handler {
 	serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		right, denial := s.secrets.rightOf(r)
-		s.admin.ServeOperation(w, r, adminapi.Sender{Name: r.RemoteAddr, Right: right, Denial: denial})
+		permission, denial := s.secrets.permissionOf(r)
+		s.admin.ServeOperation(w, r, adminapi.Sender{Name: r.RemoteAddr, Permission: permission, Denial: denial})
 	})
 	return http.NewCrossOriginProtection().Handler(s.secrets.requireReadAll(httpio.Deadlines(s.limitLarge(serve), httpio.Timeout)))
 }
@@ -30,8 +31,8 @@ func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
 		return
 	}
-	right, _ := s.secrets.rightOf(r)
-	s.admin.ServeBackup(w, r, right)
+	permission, _ := s.secrets.permissionOf(r)
+	s.admin.ServeBackup(w, r, permission)
 }
 
 // limitLarge admits one large operation at a time, because a decoded list of keys can be many times larger
@@ -39,9 +40,9 @@ func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) {
 func (s *Server) limitLarge(next http.Handler) http.Handler {
 	slot := make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		right, _ := s.secrets.rightOf(r)
+		permission, _ := s.secrets.permissionOf(r)
 		large := r.ContentLength < 0 || r.ContentLength > smallOperationBytes
-		if large && right < operation.Remove {
+		if large && permission < operation.Remove {
 			select {
 			case slot <- struct{}{}:
 				defer func() { <-slot }()
@@ -54,10 +55,10 @@ func (s *Server) limitLarge(next http.Handler) http.Handler {
 	})
 }
 
-// rightOf returns the right of a request that has passed requireReadAll, and the message for
+// permissionOf returns the permission of a request that has passed requireReadAll, and the message for
 // denying operations that need more. Without tokens, any local user or client of a local proxy can
 // reach the port, so requests may change groups but not remove records.
-func (s *secrets) rightOf(r *http.Request) (right operation.Permission, denial string) {
+func (s *secrets) permissionOf(r *http.Request) (permission operation.Permission, denial string) {
 	switch {
 	case s.tokens.Load() == nil:
 		return operation.Change, "a server without tokens removes no records for a client of its port; give --data DIR in place of --server, or set http.tokens and use an admin token"
@@ -67,7 +68,7 @@ func (s *secrets) rightOf(r *http.Request) (right operation.Permission, denial s
 	return operation.Read, `this token may not change anything; use one that has "admin" in the file of tokens`
 }
 
-// Redis returns the Redis that the server runs on.
+// redis returns the settings for connecting to the server's Redis.
 func (s *Server) redis() runtime.Redis {
 	if s.cfg.inProcess() {
 		return s.directory.Redis()

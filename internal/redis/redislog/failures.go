@@ -56,7 +56,7 @@ func (l *Log) failureSignalsKey() string { return l.stream.Prefix() + "failing" 
 
 func (g *Group) failuresCommand(args ...any) command {
 	redrive := g.log.redriveKeys(g.name)
-	keys := append(g.log.memberKeys(g.name), g.log.failuresKey(g.name), g.log.failureSignalsKey(), redrive[0], redrive[1])
+	keys := append(g.log.memberKeys(g.name), g.log.failuresKey(g.name), g.log.failureSignalsKey(), redrive.queue, redrive.bodies)
 	return append(eval(failuresScript, keys, g.name), args...)
 }
 

@@ -13,6 +13,10 @@ import (
 
 // This file reads the positions of consumer groups from Redis, and writes them back after Redis has
 // lost data. Package runtime/internal/positions stores them in the archive in between.
+//
+// A group normally reads the live stream. If records are trimmed before it has finished them, it reads
+// copies from its own catch-up stream and is called lagging (see catchup.go). A Position combines the
+// group's progress in both streams with the dead letters that it has been asked to retry.
 
 // Position describes a group's progress: it has finished all records up to Read, except for those
 // in Unfinished.
@@ -31,7 +35,8 @@ type Unfinished struct {
 	ID evtid.ID `json:"id"`
 	// Attempts counts its deliveries.
 	Attempts int `json:"attempts,omitempty"`
-	// Member owns the pending record. It is empty for a retried dead letter.
+	// Member owns the pending record. It is empty for a dead letter that waits in the redrive
+	// queue.
 	Member string `json:"member,omitempty"`
 }
 
@@ -39,13 +44,19 @@ type Unfinished struct {
 // unread.
 func (p Position) Before(id evtid.ID) Position {
 	p.Read = evtid.Earlier(p.Read, id.Prev())
-	return p.With()
+	return p.normalized()
 }
 
-// With returns a copy of p with the given unfinished records added. It also sorts the list, and
-// removes duplicates and records after Read. Call it without arguments to do only that.
+// With returns a copy of p with the given unfinished records added. It ignores duplicates and
+// records after Read.
 func (p Position) With(more ...Unfinished) Position {
-	all := slices.Concat(p.Unfinished, more)
+	p.Unfinished = slices.Concat(p.Unfinished, more)
+	return p.normalized()
+}
+
+// normalized returns a copy of p whose Unfinished is sorted, without duplicates and records after Read.
+func (p Position) normalized() Position {
+	all := append([]Unfinished(nil), p.Unfinished...)
 	all = slices.DeleteFunc(all, func(u Unfinished) bool { return p.Read.Less(u.ID) })
 	slices.SortStableFunc(all, func(a, b Unfinished) int { return a.ID.Compare(b.ID) })
 	p.Unfinished = slices.CompactFunc(all, func(a, b Unfinished) bool { return a.ID == b.ID })
@@ -77,7 +88,8 @@ type GroupPositions struct {
 	// Lagging is true if any group without a delay is lagging. Delayed groups are ignored, because
 	// they may lag permanently.
 	Lagging bool
-	// Checkpoint is the stream's checkpoint, read together with the first page of positions.
+	// Checkpoint is used to detect trims by other clients. It is read together with the first page
+	// of positions.
 	Checkpoint Checkpoint
 	// InCatchUpStream maps each group to its position in its catch-up stream.
 	InCatchUpStream map[string]evtid.ID
@@ -133,7 +145,7 @@ type positionPart struct {
 	group           string
 	lagging         bool
 	inCatchUpStream evtid.ID
-	// fullRead is the group's actual position. Read is lower if the page's lists were truncated.
+	// fullRead is what Read would be if the page's lists had not been truncated.
 	fullRead evtid.ID
 }
 
@@ -147,10 +159,10 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 			p.goals[part.group] = part.fullRead
 		}
 		p.Lagging = p.Lagging || part.lagging && part.DelayMS == 0
-		at := part.With()
+		at := part.normalized()
 		at.Unfinished = append(earlier.Unfinished, at.Unfinished...) // the page's lists begin above earlier.Read
 		if at.Read.Less(earlier.Read) {                              // the group was moved back between the pages
-			at = at.With()
+			at = at.normalized()
 		}
 		if at.Read.Less(evtid.Earlier(part.fullRead, p.goals[part.group])) {
 			incomplete = append(incomplete, part.group)
@@ -164,8 +176,8 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 // above its position in known.
 func (l *Log) readPositions(ctx context.Context, stored, groups []string, known map[string]Position) (positionsPage, error) {
 	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive[2], CheckpointKey(l.stream), DelaysKey(l.stream)}
-	cmd := eval(readPositionsScript, keys, l.stream.CatchUpStream(""), redrive[0], redriveSuffix, rowsPerCall, len(stored))
+	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive.groups, CheckpointKey(l.stream), DelaysKey(l.stream)}
+	cmd := eval(readPositionsScript, keys, l.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored))
 	for _, group := range stored {
 		cmd = append(cmd, group)
 	}
@@ -179,6 +191,7 @@ func (l *Log) readPositions(ctx context.Context, stored, groups []string, known 
 func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
 	var published, checkpoint any
 	var groups []any
+	// The first two elements are the version, which versionOf decodes below.
 	if err := scan(reply, nil, nil, &published, &page.Lost, &page.Deleted, &groups, &checkpoint, &page.notReached); err != nil {
 		return page, err
 	}
@@ -214,7 +227,7 @@ func positionPartOf(reply any, published evtid.ID) (part positionPart, err error
 		return part, err
 	}
 	part.Read = part.inCatchUpStream
-	part.lagging = inLive == ""
+	part.lagging = inLive == "" // the script omits the live position of a lagging group
 	if !part.lagging {
 		read, err := idAtOrBelow(inLive)
 		if err != nil {
@@ -283,14 +296,14 @@ func versionOf(reply any, _ error) (s PositionsVersion, err error) {
 // disappeared without [Group.Delete].
 func (g *Group) PositionsVersion(ctx context.Context) (PositionsVersion, error) {
 	keys := []string{g.log.stream.Key(), PositionsVersionKey(g.log.stream), g.log.stream.CatchUpStream(g.name)}
-	return query(ctx, g.log, "read stamp", eval(checkVersionScript, keys, g.name), versionOf)
+	return query(ctx, g.log, "read the version of the positions of", eval(checkVersionScript, keys, g.name), versionOf)
 }
 
 // SwapVersion replaces the version prev with next. ok is false if the version is no longer prev.
 func (l *Log) SwapVersion(ctx context.Context, prev, next PositionsVersion) (ok bool, err error) {
 	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream)}
 	cmd := eval(swapVersionScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
-	return query(ctx, l, "swap stamp", cmd, redis.Bool)
+	return query(ctx, l, "swap the version of the positions of", cmd, redis.Bool)
 }
 
 // ConfirmSnapshot records in Redis that the snapshot with the given version is archived.
@@ -303,7 +316,7 @@ func (l *Log) ConfirmSnapshot(ctx context.Context, s PositionsVersion) error {
 func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
 	err = l.exec(ctx, "confirmed positions", command{"HGET", PositionsVersionKey(l.stream), "stored"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)
-		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch))
+		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch)) // with another epoch, the suffix remains and id is zero
 		return nil
 	})
 	return id, err
@@ -348,12 +361,12 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 	redrive := l.redriveKeys("")
 	keys := []string{
 		l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream),
-		TrimMarkKey(l.stream), RewindMarkKey(l.stream), ErasuresKey(l.stream), redrive[2], DelaysKey(l.stream),
+		TrimMarkKey(l.stream), RewindMarkKey(l.stream), ErasuresKey(l.stream), redrive.groups, DelaysKey(l.stream),
 	}
 	cmd := eval(restorePositionsScript, keys,
 		positionOf(r.Prev.ID), r.Prev.Epoch, positionOf(r.Next.ID), r.Next.Epoch,
 		textOf(r.Published), positionOf(r.Published), r.Erasures,
-		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
+		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive.queue, redrive.bodies, redriveSuffix, len(r.Delete))
 	for _, group := range r.Delete {
 		cmd = append(cmd, group)
 	}
@@ -374,7 +387,7 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 		return false, nil
 	}
 	for _, group := range r.Delete {
-		_ = l.Group(group).deleteFailures(ctx) // best effort; an erasure also finds orphaned notes
+		_ = l.Group(group).deleteFailures(ctx) // best effort, because leftover error texts are harmless and Erase removes them
 	}
 	return true, nil
 }

@@ -132,7 +132,7 @@ func (g *Group) Delete(ctx context.Context) error {
 		return err
 	}
 	keys := append(g.log.memberKeys(g.name), GroupStartKey(g.log.stream, g.name), PausedKey(g.log.stream))
-	keys = append(keys, g.log.redriveKeys(g.name)...)
+	keys = append(keys, g.log.redriveKeys(g.name).list()...)
 	keys = append(keys, MissedKey(g.log.stream, g.name), DelaysKey(g.log.stream))
 	if err := g.log.exec(ctx, "delete group "+g.name, eval(deleteGroupScript, keys, g.name, g.name+redriveSuffix), nil); err != nil {
 		return err

@@ -9,8 +9,6 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
@@ -26,7 +24,8 @@ type Stubs struct {
 	nodes  sync.Map
 }
 
-// NewStubs returns Stubs that connect within timeout. A nil conf means cleartext.
+// NewStubs returns an empty cache. timeout limits the TLS handshake. The dial is limited by timeout
+// or one second, whichever is shorter. A nil conf disables TLS.
 func NewStubs(conf *tls.Config, timeout time.Duration) *Stubs {
 	t := &http.Transport{
 		DialContext: (&net.Dialer{Timeout: min(timeout, time.Second)}).DialContext,
@@ -51,29 +50,4 @@ func (s *Stubs) Node(address string) pb.ArchiveServiceClient {
 		s.nodes.Store(address, node)
 	}
 	return node.(pb.ArchiveServiceClient)
-}
-
-// Watermarks remembers the newest watermark that a client has seen for each stream, so that the
-// client never reads from a node that is further behind. It is safe for concurrent use.
-type Watermarks struct {
-	mu sync.Mutex
-	of map[evtlog.StreamName]evtid.ID
-}
-
-// Newest returns the newest watermark of a stream, or the zero ID.
-func (w *Watermarks) Newest(stream evtlog.StreamName) evtid.ID {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.of[stream]
-}
-
-// Raise notes a watermark and returns the newest one.
-func (w *Watermarks) Raise(stream evtlog.StreamName, id evtid.ID) evtid.ID {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.of == nil {
-		w.of = map[evtlog.StreamName]evtid.ID{}
-	}
-	w.of[stream] = evtid.Later(w.of[stream], id)
-	return w.of[stream]
 }

@@ -4,7 +4,7 @@
 --
 -- KEYS: sorted set of the items; hash of their bodies, their attempts and the sum of their bytes;
 -- set of the groups that have items; lease of the member that handles them
--- ARGV: the group's element in that set, item, and one of
+-- ARGV: "<group>:redrive", the item, and one of these operations:
 --   'add', body, limit of bytes    Reply: 0 if the queue is full
 --   'count', holder of the lease   Reply: 0 if the item is gone, or another member has the lease
 --   'remove'
