@@ -341,8 +341,12 @@ func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archiv
 		return nil, err
 	}
 	streams = slices.DeleteFunc(streams, func(s archive.Stream) bool { return s.Name.IsPositions() })
-	if _, err := os.Stat(bucket); err != nil {
-		return streams, nil //nolint:nilerr // the source had no bucket
+	_, err = os.Stat(bucket)
+	if errors.Is(err, os.ErrNotExist) { // the source had no bucket
+		return streams, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	tiered, err := Store{Archive: file, Bucket: bucket}.Tiered()
 	if err != nil {
