@@ -237,8 +237,8 @@ type Floor struct {
 	Owner uint64 `json:"-"`
 }
 
-// NeedsBucket reports whether some of the stream's records have left the archive without being
-// deleted, so that they can be read only from the bucket.
+// NeedsBucket reports whether some of the stream's records were moved to the bucket, the object
+// store of package history, and can no longer be read without it.
 func (f Floor) NeedsBucket() bool { return f.Deleted.Less(f.Dropped) }
 
 // HasRecords reports whether a stream with this floor and the given watermark (the ID of its newest

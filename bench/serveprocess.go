@@ -38,7 +38,7 @@ func buildEvtlog(ctx context.Context, dir string) (string, error) {
 // serveConfig contains the settings of "evtlog serve" that differ between benchmarks.
 type serveConfig struct {
 	data string
-	// Redis is a URL, or "" for the in-process Redis.
+	// redis is a URL, or "" for the in-process Redis.
 	redis string
 	// keepLast is the number of records to keep in Redis. Zero selects the server's default.
 	keepLast int

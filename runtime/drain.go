@@ -81,8 +81,8 @@ func (d drainSet) unfinishedGroup(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// checkGroups returns the last ID of each consumer's stream, or the path of the first unfinished
-// group.
+// checkGroups returns the ID up to which each consumer's group has finished, or the path of the
+// first unfinished group.
 func (d drainSet) checkGroups(ctx context.Context) (tops []evtid.ID, behind string, err error) {
 	for _, m := range d {
 		top, done, err := m.caughtUp(ctx)
@@ -112,8 +112,8 @@ func (c *Consumer) caughtUp(ctx context.Context) (top evtid.ID, done bool, err e
 	return top, done, err
 }
 
-// finishedThrough returns the group's position, and whether the group has read all records up to top
-// and has none left to finish.
+// finishedThrough reports whether the group has read all records up to top and has none left to
+// finish. position is valid only if done is true.
 func (g *Group) finishedThrough(ctx context.Context, top evtid.ID) (position evtid.ID, done bool, err error) {
 	groups, err := g.stream.redis.Groups(ctx)
 	if err != nil {

@@ -191,8 +191,11 @@ func (g preconditionLog) isMissing(ctx context.Context, id evtid.ID) (bool, erro
 		return false, err
 	}
 	found, err := s.firstRecord(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
+	if err == nil {
+		return found.ID.IsZero(), nil
+	}
 	if tier.AsGap(err) == nil {
-		return found.ID.IsZero(), err
+		return false, err
 	}
 	f, err := s.archive.Floor(ctx, s.name)
 	return f.Deleted.Less(id), err

@@ -30,8 +30,8 @@ type batch struct {
 
 var errBatchPanicked = errors.New("evtlog: the handler of the batch panicked")
 
-func (b *batcher) deliver(ctx context.Context, d evtlog.Delivery, followers []evtlog.Delivery) error {
-	joined, first := b.join(ctx, d, followers)
+func (b *batcher) deliver(ctx context.Context, d evtlog.Delivery, companions []evtlog.Delivery) error {
+	joined, first := b.join(ctx, d, companions)
 	if !first {
 		<-joined.done
 		return joined.err
@@ -50,7 +50,7 @@ func (b *batcher) deliver(ctx context.Context, d evtlog.Delivery, followers []ev
 }
 
 // join adds a delivery to the open batch, or starts a batch. A retry always gets a batch of its own.
-func (b *batcher) join(ctx context.Context, d evtlog.Delivery, followers []evtlog.Delivery) (joined *batch, first bool) {
+func (b *batcher) join(ctx context.Context, d evtlog.Delivery, companions []evtlog.Delivery) (joined *batch, first bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	first = b.open == nil || d.Attempts > 1
@@ -63,7 +63,7 @@ func (b *batcher) join(ctx context.Context, d evtlog.Delivery, followers []evtlo
 	}
 	joined.contexts = append(joined.contexts, ctx)
 	joined.deliveries = append(joined.deliveries, d)
-	joined.deliveries = append(joined.deliveries, followers...)
+	joined.deliveries = append(joined.deliveries, companions...)
 	return joined, first
 }
 
@@ -85,12 +85,12 @@ func (b *batcher) run(ctx context.Context, closed *batch) error {
 }
 
 // With a batch handler in an ordered group, a delivery takes along the deliveries that are waiting behind
-// it for the same key. These followers join the same batch and share its result, so that a busy key
-// can fill a batch. Only first attempts can be followers, and each occupies a worker's slot. After a failure,
-// the followers return to the front of their key and are retried one at a time.
+// it for the same key. These companions join the same batch and share its result, so that a busy key
+// can fill a batch. Only first attempts can be companions, and each occupies a worker's slot. After a failure,
+// the companions return to the front of their key and are retried one at a time.
 
-// followers contains the deliveries that share the handler call of an earlier delivery.
-type followers struct {
+// companions contains the deliveries that share the handler call of an earlier delivery.
+type companions struct {
 	deliveries []*delivery
 	// handled is how many of the deliveries were passed to the handler. The worker writes it.
 	handled int
@@ -101,9 +101,9 @@ func (d *delivery) mayShare() bool {
 	return d.keyed && d.redriveItem == "" && d.attempts == 1 && !d.suspect && !d.lost
 }
 
-// takeFollowers attaches followers to a delivery that is starting, and leaves slots for the other
+// takeCompanions attaches companions to a delivery that is starting, and leaves slots for the other
 // ready keys. The caller must hold p.mu.
-func (p *workers) takeFollowers(d *delivery, now time.Time) {
+func (p *workers) takeCompanions(d *delivery, now time.Time) {
 	if !p.batched || !d.mayShare() {
 		return
 	}
@@ -114,20 +114,21 @@ func (p *workers) takeFollowers(d *delivery, now time.Time) {
 		}
 		next := p.queue.keys.advance(d.key)
 		next.started = now
-		d.followers.deliveries = append(d.followers.deliveries, next)
-		p.runningFollowers++
+		d.companions.deliveries = append(d.companions.deliveries, next)
+		p.runningCompanions++
 	}
 }
 
-// endFollowers ends a delivery's followers, or returns them to their key after a failure. keyFree
-// is false if one of their records was lost. The caller must hold p.mu.
-func (p *workers) endFollowers(d *delivery) (keyFree bool) {
-	attached := d.followers
+// endCompanions ends a delivery's companions, or returns them to their key after a failure. keyFree
+// is false if the batch succeeded but this member lost one of their records. The caller must hold
+// p.mu.
+func (p *workers) endCompanions(d *delivery) (keyFree bool) {
+	attached := d.companions
 	if len(attached.deliveries) == 0 {
 		return true
 	}
-	d.followers = followers{}
-	p.runningFollowers -= len(attached.deliveries)
+	d.companions = companions{}
+	p.runningCompanions -= len(attached.deliveries)
 	handled := attached.deliveries[:attached.handled]
 	if !d.keepsKey() {
 		p.ended = append(p.ended, handled...)
@@ -136,6 +137,7 @@ func (p *workers) endFollowers(d *delivery) (keyFree bool) {
 	}
 	interrupted := p.base.Err() != nil // stopping releases them without using an attempt
 	for _, other := range handled {
+		// Prepare the next attempt, which Redis counts when its handler starts.
 		other.uncounted = !interrupted
 		if !interrupted {
 			other.attempts++
@@ -145,14 +147,14 @@ func (p *workers) endFollowers(d *delivery) (keyFree bool) {
 	return true
 }
 
-// describeFollowers returns a delivery's followers for the batch handler. It runs on a worker, and stops
-// before the first follower whose attempt cannot be counted.
-func (m *member) describeFollowers(ctx context.Context, d *delivery) []evtlog.Delivery {
-	if len(d.followers.deliveries) == 0 {
+// describeCompanions returns a delivery's companions for the batch handler. It runs on a worker, and stops
+// before the first companion whose attempt cannot be counted.
+func (m *member) describeCompanions(ctx context.Context, d *delivery) []evtlog.Delivery {
+	if len(d.companions.deliveries) == 0 {
 		return nil
 	}
 	var further []evtlog.Delivery
-	for _, next := range d.followers.deliveries {
+	for _, next := range d.companions.deliveries {
 		if next.uncounted {
 			why := m.countAttempt(ctx, next)
 			if why != "" {
@@ -162,6 +164,6 @@ func (m *member) describeFollowers(ctx context.Context, d *delivery) []evtlog.De
 		m.countCall(next)
 		further = append(further, m.describe(next))
 	}
-	d.followers.handled = len(further)
+	d.companions.handled = len(further)
 	return further
 }

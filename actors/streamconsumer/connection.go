@@ -149,7 +149,7 @@ func (m *member) stop() error {
 			return err
 		}
 		if running == 0 {
-			m.releaseAtStop(m.workers.takeQueued()...) // the followers of interrupted batches
+			m.releaseAtStop(m.workers.takeQueued()...) // the companions of interrupted batches
 			return nil
 		}
 		<-m.workers.changed

@@ -14,11 +14,12 @@ import (
 // member that holds the record. For a dead letter, the operator's process does the work, and the
 // signal only tells the members to check which records they still own.
 
-// operatorRequests passes the signals from the actor to the loop. It is safe for concurrent use.
+// operatorRequests passes requests from the actor, which polls Redis for them, to the goroutine
+// that reads and retries records. It is safe for concurrent use.
 type operatorRequests struct {
 	mu       sync.Mutex
 	retry    []evtid.ID
-	released bool   // the member may have a record that is finished
+	released bool   // an operator may have taken away a record that this member has fetched
 	token    string // PendingSignals.Released at the last tick
 	observed bool
 }
@@ -101,7 +102,8 @@ func (m *member) retryNow(id evtid.ID) error {
 	return err
 }
 
-// dropReleased ends the deliveries of the records and items that are no longer the member's.
+// dropReleased ends the deliveries of the records and retried dead letters that this member no
+// longer owns.
 func (m *member) dropReleased() error {
 	if err := m.renew(m.ctx); err != nil {
 		return err
@@ -118,7 +120,8 @@ func (m *member) dropReleased() error {
 	return nil
 }
 
-// loseItems marks the deliveries of these items as lost, and cancels those that run.
+// loseItems marks the deliveries of the given retried dead letters as lost, and cancels their
+// running handlers.
 func (p *workers) loseItems(items []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,8 +1,9 @@
 package streamconsumer
 
-// deliveryQueue decides which delivery may start next. Deliveries start in the order in which they were
-// added, except that a delivery waits while its key is busy, and a suspect waits for its turn. A waiting
-// delivery does not block the others.
+// deliveryQueue decides which delivery may start next. Deliveries start in the order in which they
+// were added, with two exceptions. A delivery waits while its key is busy. A suspect, which is a
+// record whose earlier attempt may have crashed a process, waits until suspects.go releases it. A
+// waiting delivery does not block the others, unless a suspect has to run alone.
 //
 // The queue has no goroutines and no lock. Its owner, workers, provides both.
 type deliveryQueue struct {

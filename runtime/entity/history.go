@@ -84,6 +84,9 @@ func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 // checkFirst discards the state if its first record is no longer in the log.
 func (h *history[S, E]) checkFirst(ctx context.Context) error {
 	for _, err := range h.log.Read(ctx, h.key, evtlog.Window{After: h.first.Prev(), To: h.first}) {
+		if err == nil {
+			return nil
+		}
 		if tier.AsGap(err) == nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func (store *Store) blocks(ctx context.Context, stream evtlog.StreamName, r arch
 		}
 		// Most reads need only one block, so the first chunk is as small as possible.
 		for limit := 1; r.After.Less(r.To); limit = chunkBytes {
-			damaged, err := store.readChunk(stream, r, limit, read)
+			damagedSeq, err := store.readChunk(stream, r, limit, read)
 			for part, failure := range block.SelectEach(read.blocks, read.part) {
 				if failure == nil {
 					failure = ctx.Err()
@@ -70,14 +70,14 @@ func (store *Store) blocks(ctx context.Context, stream evtlog.StreamName, r arch
 				}
 			}
 			r = read.rest(r)
-			if err == nil && damaged != 0 {
-				_, err = store.repair(damaged)
+			if err == nil && damagedSeq != 0 {
+				_, err = store.repair(damagedSeq)
 			}
 			if err != nil {
 				yield(block.Block{}, err)
 				return
 			}
-			if len(read.blocks) == 0 && damaged == 0 {
+			if len(read.blocks) == 0 && damagedSeq == 0 {
 				return
 			}
 			if !reuse {
@@ -148,7 +148,7 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 // readChunk copies the first blocks that overlap r into a chunk, until the chunk holds at least
 // limit bytes. At a damaged entry it stops and returns the entry's sequence. Each call reloads the
 // floor, because the floor can rise during a read.
-func (store *Store) readChunk(stream evtlog.StreamName, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
+func (store *Store) readChunk(stream evtlog.StreamName, r archive.Range, limit int, into *chunk) (damagedSeq uint64, err error) {
 	into.reset()
 	err = store.view(func(tx *bbolt.Tx) error {
 		f, err := floorOf(tx, stream)
@@ -156,29 +156,29 @@ func (store *Store) readChunk(stream evtlog.StreamName, r archive.Range, limit i
 			return err
 		}
 		if r.Key != "" {
-			damaged, err = store.readKey(tx, stream, f, r, limit, into)
+			damagedSeq, err = store.readKey(tx, stream, f, r, limit, into)
 			return err
 		}
-		parts, end := tier.PlanRead(stream, f, nil, r)
+		parts, endErr := tier.PlanRead(stream, f, nil, r)
 		if len(parts) == 0 {
-			return end
+			return endErr
 		}
 		into.part = parts[0]
-		damaged, err = store.newBlockReader(tx, stream).read(into.part, limit, into)
+		damagedSeq, err = store.newBlockReader(tx, stream).read(into.part, limit, into)
 		return err
 	})
-	return damaged, err
+	return damagedSeq, err
 }
 
 // readKey implements readChunk for a range with a key. It reads only the blocks that the key index
 // points to.
-func (store *Store) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Floor, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
+func (store *Store) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Floor, r archive.Range, limit int, into *chunk) (damagedSeq uint64, err error) {
 	keys := keyIndexOf(tx, stream)
 	kept := r
 	kept.After = evtid.Later(r.After, f.Deleted)
-	parts, end := tier.PlanRead(stream, f, keys.firstSpans(kept, 1), r)
+	parts, endErr := tier.PlanRead(stream, f, keys.firstSpans(kept, 1), r)
 	if len(parts) == 0 {
-		return 0, end
+		return 0, endErr
 	}
 	// The chunk covers the IDs from the key's first span up to the next gap or dropped range.
 	if r.Reverse {
@@ -194,17 +194,17 @@ func (store *Store) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Fl
 		if !part.After.Less(part.To) {
 			continue // the previous block covered this span
 		}
-		damaged, err = blocks.read(part, limit, into)
+		damagedSeq, err = blocks.read(part, limit, into)
 		if err != nil {
-			return damaged, err
+			return damagedSeq, err
 		}
-		if damaged != 0 || len(into.memory) >= limit {
+		if damagedSeq != 0 || len(into.memory) >= limit {
 			break
 		}
 		last := into.blocks[len(into.blocks)-1]
 		rest, _ = rest.Rest(last.Prev, last.Last)
 	}
-	return damaged, nil
+	return damagedSeq, nil
 }
 
 // blockReader reads blocks of one stream within a transaction.
@@ -226,7 +226,7 @@ func (store *Store) newBlockReader(tx *bbolt.Tx, stream evtlog.StreamName) *bloc
 // read appends the blocks that overlap r to a chunk, with the same limit and results as readChunk.
 // The range must contain no gaps or dropped records, because a missing block is reported as
 // corruption.
-func (br *blockReader) read(r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
+func (br *blockReader) read(r archive.Range, limit int, into *chunk) (damagedSeq uint64, err error) {
 	// at is the next ID of the range; the next block must cover it.
 	at := r.After.Next()
 	next := func([]byte) (k, b []byte) { return br.index.Next() }
@@ -235,12 +235,12 @@ func (br *blockReader) read(r archive.Range, limit int, into *chunk) (damaged ui
 		next = br.index.Below
 	}
 	for k, b := br.index.Seek(indexKey(br.stream, at)); bytes.HasPrefix(k, br.prefix); k, b = next(k) {
-		c, damaged, err := br.load(k, b, into)
+		c, damagedSeq, err := br.load(k, b, into)
 		if err != nil {
-			return damaged, err
+			return damagedSeq, err
 		}
-		if damaged != 0 {
-			return damaged, nil
+		if damagedSeq != 0 {
+			return damagedSeq, nil
 		}
 		if !c.Prev.Less(at) || c.Last.Less(at) {
 			break
@@ -258,8 +258,8 @@ func (br *blockReader) read(r archive.Range, limit int, into *chunk) (damaged ui
 }
 
 // load copies the block that the index row k, b points to into the chunk's buffer. If the log entry
-// fails its checksum, damaged is the entry's sequence.
-func (br *blockReader) load(k, b []byte, into *chunk) (c block.Block, damaged uint64, err error) {
+// fails its checksum, damagedSeq is the sequence number of the entry.
+func (br *blockReader) load(k, b []byte, into *chunk) (c block.Block, damagedSeq uint64, err error) {
 	last, row, err := decodeIndex(br.prefix, k, b)
 	if err != nil {
 		return c, 0, err
