@@ -27,7 +27,7 @@ func TestAPI(t *testing.T) {
 	c := newChecker(t)
 	var got []string
 	for path, p := range c.packages {
-		if p.Name == "main" || len(p.GoFiles) == 0 || strings.HasPrefix(path, "actors/") || slices.Contains(strings.Split(path, "/"), "internal") {
+		if p.Name == "main" || len(p.GoFiles) == 0 || strings.Contains(path, "/actors/") || slices.Contains(strings.Split(path, "/"), "internal") {
 			continue
 		}
 		checked, err := c.Import(path)
