@@ -146,7 +146,23 @@ func finishedStaysFinished(f *facts) (found []violation) {
 func (f *facts) finishedBeforeLoss(again entry) bool {
 	loss, lost := f.lastLoss(again.Ended)
 	position, _ := f.positionBefore(again.Group, loss.Began)
-	return lost && position.covers(again.ID) && !loss.trimsUnfinished(position, again.ID)
+	return lost && position.covers(again.ID) && !loss.trimsUnfinished(position, again.ID) && !f.movedBackBeforeLoss(position, loss, again.ID)
+}
+
+// movedBackBeforeLoss reports whether the last position seen before a loss was already outdated for a record.
+// A rewind lowers the stored position, and on a busy machine the next sample may come only after the loss.
+//
+// A lower sample alone is no proof, because a bug could overwrite the position after the loss. The record
+// must also have been redelivered before the loss, and that redelivery needs a cause of its own.
+func (f *facts) movedBackBeforeLoss(position, loss entry, at id) bool {
+	samples := f.positions[position.Group]
+	next := slices.IndexFunc(samples, func(e entry) bool { return loss.Began <= e.Ended })
+	if next < 0 || samples[next].covers(at) {
+		return false
+	}
+	return slices.ContainsFunc(f.deliveries[position.Group][at], func(e entry) bool {
+		return position.Ended < e.Began && e.Ended < loss.Began
+	})
 }
 
 // trimsUnfinished reports whether a trim by another program has removed an unfinished record of a

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -122,6 +123,15 @@ func then(more ...entry) edit {
 	}
 }
 
+// thenSorted is like then, but sorts the history by time, which the samples of positions require.
+func thenSorted(more ...entry) edit {
+	return func(h []entry) []entry {
+		h = then(more...)(h)
+		slices.SortStableFunc(h, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
+		return h
+	}
+}
+
 // change changes the first entry of a kind.
 func change(what string, f func(*entry)) edit {
 	return func(h []entry) []entry {
@@ -200,6 +210,10 @@ func TestRules(t *testing.T) {
 	var (
 		flush          = entry{What: faulted, Since: everything}
 		repeat         = base[1]
+		wipe           = entry{What: faulted, Since: everything, Target: "writer"} // does not interrupt the member
+		rewind         = entry{What: rewound}
+		finished       = entry{What: positioned, Group: "a", ID: one.ID}
+		lowered        = entry{What: positioned, Group: "a"}
 		gone           = func(by string) entry { return entry{What: appended, By: by, Reply: ok, ID: hole, Body: "gone"} }
 		report         = func(by string) entry { return entry{What: lost, By: by, After: one.ID, To: hole} }
 		longFlush      = entry{What: faulted, Since: everything, Began: -second, Ended: second}
@@ -290,6 +304,9 @@ func TestRules(t *testing.T) {
 		{"a group repeats after a clean stop", then(entry{What: stopped, Reply: ok}, entry{What: faulted, Reply: stopping, Target: "member", Began: -10}, repeat), fewRedeliveries},
 		{"a rewind follows a fault of the archiver", then(faultOf("keeper", 0), entry{What: rewound}, repeat), ""},
 		{"a rewind follows a fault of another process", then(faultOf("writer", 0), entry{What: rewound}, repeat), fewRedeliveries},
+		{"a rewind lowers the position just before a loss", thenSorted(finished, faultOf("keeper", 0), rewind, repeat, wipe, lowered, repeat), ""},
+		{"the position still covers a rewound record at a loss", thenSorted(finished, faultOf("keeper", 0), rewind, repeat, wipe, finished, repeat), keptPositions},
+		{"the position is lowered only after a loss", thenSorted(finished, wipe, lowered, repeat), keptPositions},
 
 		{"a follower lacks a record", func(h []entry) []entry { return slices.Delete(h, 3, 4) }, everyFollower},
 		{"the follower over HTTP lacks a record", func(h []entry) []entry { return slices.Delete(h, 4, 5) }, everyFollower},
