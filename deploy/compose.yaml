@@ -7,7 +7,7 @@
 # The metrics are at http://127.0.0.1:4438/metrics, and the alerts at http://127.0.0.1:9090/alerts.
 #
 # The nodes talk in cleartext, so every container of this file can act as a node.
-# In production use certificates: see docs/deploy.md.
+# In production use certificates: see docs/operate/deploy.md.
 x-evtlog: &evtlog
   build: ..
   image: evtlog

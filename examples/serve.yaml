@@ -25,7 +25,7 @@ streams:
   # - name: hooks/* # a pattern; a matching stream is created by its first append or PUT
 # max_streams: 1000 # at this limit, requests can no longer create streams that match a pattern
 
-# Consumer groups that POST each record to an HTTP endpoint; see docs/clients.md.
+# Consumer groups that POST each record to an HTTP endpoint; see docs/develop/clients.md.
 # consumers:
 #   - stream: shop/orders # or a pattern, which adds the group to every matching stream
 #     group: mail
@@ -46,7 +46,7 @@ streams:
 #   ca: ca.pem
 #   cert: client.pem
 #   key: client.key
-#   bucket: s3://events/prod?region=eu-west-1 # or a directory; see docs/history.md
+#   bucket: s3://events/prod?region=eu-west-1 # or a directory; see docs/operate/history.md
 #   upload_every: 10m
 #   local: 24h # how long uploaded records also stay in the archive
 

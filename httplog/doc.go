@@ -25,10 +25,10 @@
 //
 // A read returns a JSON array of records such as
 // {"id":"EVT…","at":"2026-12-17T10:00:00.000Z","data":EVENT}. A record may also contain "key",
-// "fields" or "fields_base64" (see docs/formats/json.md). An offset is a record ID, and a read
+// "fields" or "fields_base64" (see docs/reference/http-api.md). An offset is a record ID, and a read
 // returns the records after that ID. To continue, send the value of the Stream-Next-Offset response
 // header as the next offset. JavaScript's fetch receives all pages in one response unless it sends
-// page=true (see docs/clients.md).
+// page=true (see docs/develop/clients.md).
 //
 // A read never skips records silently. If records after the offset have been permanently removed,
 // the status is 410 and Stream-Next-Offset is the offset at which the log continues. If they are in

@@ -95,7 +95,7 @@ func TestPublishedFiguresMatchRecordedRuns(t *testing.T) {
 	}
 
 	marks := regexp.MustCompile(`(?s)(<!-- figures -->).*(<!-- end of figures -->)`)
-	for _, path := range []string{readmePath, "../docs/performance.md"} {
+	for _, path := range []string{readmePath, "../docs/reference/benchmarks.md"} {
 		text := readText(t, path)
 		want := marks.ReplaceAllString(text, "$1\n"+table+"\n$2")
 		if *update {

@@ -10,7 +10,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// A Redis client that follows docs/formats/wire.md needs neither the evtlog library nor access to
+// A Redis client that follows docs/contributing/formats/wire.md needs neither the evtlog library nor access to
 // the archive. Here most records are trimmed before the client reads, and it still receives all of
 // them in order.
 func TestPlainClientGetsTrimmedRecordsFromItsCatchUpStream(t *testing.T) {

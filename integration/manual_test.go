@@ -89,7 +89,7 @@ func TestDocumentedCode(t *testing.T) {
 }
 
 func fragmentsOfManual(t *testing.T) (fragments []string) {
-	files, err := filepath.Glob("../docs/*.md")
+	files, err := filepath.Glob("../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -85,7 +85,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Records of {{ $labels.stream }} are lost"
-          description: "The log names the range and the reason; docs/guarantees.md says which setting prevents it."
+          description: "The log names the range and the reason; docs/concepts/guarantees.md says which setting prevents it."
       - alert: EvtlogGroupBehind
         expr: evtlog_group_oldest_pending_age_seconds > 600 unless evtlog_group_paused == 1
         for: 5m

@@ -29,7 +29,7 @@ import (
 // If another Redis client has written a matching entry whose ID or size evtlog does not support,
 // Erase removes everything else and returns an error that names the entry.
 //
-// After any error, call Erase again. See docs/limits.md for the places where erased bytes can
+// After any error, call Erase again. See docs/reference/limits.md for the places where erased bytes can
 // remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
 	for _, key := range keys {

@@ -23,7 +23,7 @@ type Key struct {
 // need not be created.
 //
 // A valid key has 1 to 256 bytes and contains no NUL byte. With an invalid key, appends return
-// [evtlog.ErrBadField] and reads return [evtlog.ErrBadWindow]. See docs/keys.md for the cost of
+// [evtlog.ErrBadField] and reads return [evtlog.ErrBadWindow]. See docs/develop/appending.md for the cost of
 // reading by key.
 func (s *Stream) Key(key string) *Key { return &Key{stream: s, name: key} }
 

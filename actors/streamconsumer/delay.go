@@ -88,7 +88,7 @@ func (m *member) storeDelay() (changed bool, err error) {
 func (m *member) admitDelay() error {
 	if delay := m.delay.effective(); m.cfg.Delay == 0 && delay > 0 && !m.delay.joined.Load() {
 		return invalidField("Delay", m.cfg.Delay, fmt.Sprintf("the group %s has a delay of %s, and this member would handle its records early", m.cfg.Group, delay),
-			"give it the same delay; docs/consumers.md says how to end a delay")
+			"give it the same delay; docs/develop/consumers.md says how to end a delay")
 	}
 	m.delay.joined.Store(true)
 	return nil

@@ -1,7 +1,7 @@
 // Package history adds tiered storage to an archive, so that the archive's disk usage stops
 // growing. Records are uploaded as Parquet files to a bucket, which is either in S3 or a directory,
 // and are later dropped from the archive. Reads span both tiers transparently, and SQL engines can
-// query the files directly. See docs/history.md for a guide.
+// query the files directly. See docs/operate/history.md for a guide.
 //
 // Assign the result of [New] to runtime.StreamConfig.Archive in every process that opens the
 // stream. The runtime then uploads in the background.

@@ -104,12 +104,12 @@ func dialConfig(t testing.TB, nodes *testCA, files client.TLS) *tls.Config {
 	return conf
 }
 
-// The certificates that docs/operations-archive.md has people make are those that
+// The certificates that docs/operate/archive-cluster.md has people make are those that
 // three nodes and a client need.
 func TestDocumentedCertificatesWork(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
-	page, err := os.ReadFile("../../docs/operations-archive.md")
+	page, err := os.ReadFile("../../docs/operate/archive-cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

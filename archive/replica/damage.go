@@ -30,7 +30,7 @@ func (n *Node) withRepairAdvice(err error, peers []string) error {
 	others := cmp.Or(strings.Join(peers, ","), "OTHER-NODES")
 	return fmt.Errorf("%w. Node %s has stopped and keeps its files. If `evtlog archive status --nodes %s` shows a leader, "+
 		"run `mv %s %s.damaged` and start the node with `--peers %s`: it then copies the archive. "+
-		"If not, start the other nodes first, or see \"A damaged file\" in docs/operations-archive.md",
+		"If not, start the other nodes first, or see \"A damaged file\" in docs/operate/archive-cluster.md",
 		err, n.cfg.Name, others, dir, dir, others)
 }
 

@@ -50,7 +50,7 @@ func TestDocumentedCommands(t *testing.T) {
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
 	redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
 	redis.Do("XADD", "orders", "*", "n", "1")
-	files, err := filepath.Glob("../../docs/*.md")
+	files, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

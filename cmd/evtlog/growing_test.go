@@ -22,7 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// recipeBlock finds the configurations and the commands of docs/growing.md.
+// recipeBlock finds the configurations and the commands of docs/operate/scaling.md.
 var recipeBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(.*?)```")
 
 // groupWorker records the IDs that are pushed to each URL path.
@@ -44,7 +44,7 @@ func (p *groupWorker) got(group string) []string {
 	return slices.Clone(p.ids["/"+group])
 }
 
-// recipe runs the blocks of docs/growing.md in a directory. Beside the page's group "mail" it has
+// recipe runs the blocks of docs/operate/scaling.md in a directory. Beside the page's group "mail" it has
 // the group "audit", which it pauses in the first step.
 type recipe struct {
 	t      *testing.T
@@ -63,7 +63,7 @@ type recipe struct {
 
 // newRecipe returns the blocks of the page after the first, with addresses of the test's own.
 func newRecipe(t *testing.T) (_ *recipe, blocks [][]string) {
-	page, err := os.ReadFile("../../docs/growing.md")
+	page, err := os.ReadFile("../../docs/operate/scaling.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +229,7 @@ func (r *recipe) copy(line string) {
 	}
 }
 
-// This test follows docs/growing.md. It also runs with Redis wiped before each start, because data
+// This test follows docs/operate/scaling.md. It also runs with Redis wiped before each start, because data
 // in Redis could hide an incomplete restore.
 func TestMigrationGuidePreservesData(t *testing.T) {
 	long.SkipIfShort(t)

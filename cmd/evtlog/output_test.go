@@ -107,7 +107,7 @@ func checkFormat(t *testing.T, command, format string, code int, out, stderr str
 // servers are the commands that print one line for people and then run until a signal.
 var servers = []string{"serve", "archive serve"}
 
-// The JSON output of each command must match docs/output.schema.json.
+// The JSON output of each command must match docs/reference/output.schema.json.
 func TestOutputSchema(t *testing.T) {
 	long.SkipIfShort(t)
 	redis := redistest.Start(t, "--appendonly", "yes")
@@ -184,7 +184,7 @@ func TestOutputSchema(t *testing.T) {
 // checkReply runs a command and compares what it prints with the definition that has its name.
 func checkReply(t *testing.T, command string, args []string) {
 	t.Helper()
-	schema, err := jsonschema.NewCompiler().Compile("../../docs/output.schema.json#/$defs/" + strings.ReplaceAll(command, " ", "-"))
+	schema, err := jsonschema.NewCompiler().Compile("../../docs/reference/output.schema.json#/$defs/" + strings.ReplaceAll(command, " ", "-"))
 	if err != nil {
 		t.Fatal(err)
 	}

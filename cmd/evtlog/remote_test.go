@@ -228,10 +228,10 @@ func (c step) check(t *testing.T, where ...string) {
 	}
 }
 
-// checkComplete checks that both steps and docs/cli.md cover every command.
+// checkComplete checks that both steps and docs/reference/command-line.md cover every command.
 func checkComplete(t *testing.T, steps []step) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/cli.md")
+	page, err := os.ReadFile("../../docs/reference/command-line.md")
 	noError(t, err)
 	var documented []string
 	for _, m := range command.FindAllStringSubmatch(string(page), -1) {
@@ -247,7 +247,7 @@ func checkComplete(t *testing.T, steps []step) {
 			t.Errorf("%q is missing in this test", name)
 		}
 		if !slices.Contains(documented, name) {
-			t.Errorf("%q is missing in docs/cli.md", name)
+			t.Errorf("%q is missing in docs/reference/command-line.md", name)
 		}
 	}
 }

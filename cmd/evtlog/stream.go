@@ -228,7 +228,7 @@ func (a *app) eraseCommand() *cobra.Command {
 		Short: "Remove the records and dead letters of keys from Redis, archive and bucket",
 		Long: "Moves the stream to the bucket, and rewrites the objects that have the keys: pass many\n" +
 			"keys per call. Without --server or --data, name the bucket that your programs use. It may be\n" +
-			"interrupted and repeated. docs/limits.md lists where erased bytes can remain.",
+			"interrupted and repeated. docs/reference/limits.md lists where erased bytes can remain.",
 		Example: "  evtlog erase shop/orders customer-7 --data events --yes\n" +
 			"  evtlog erase shop/orders customer-7 --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -247,7 +247,7 @@ func (a *app) eraseCommand() *cobra.Command {
 				return err
 			}
 			if yes {
-				fmt.Fprintln(a.stderr, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/limits.md`)
+				fmt.Fprintln(a.stderr, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/reference/limits.md`)
 			}
 			return a.printObject(erasedView{Stream: names.stream, Records: erased, DryRun: !yes}, [][2]string{
 				{"stream", string(names.stream)}, {outcomeLabel(yes, "erased", "would erase"), fmt.Sprintf("%d records and dead letters", erased)},

@@ -1,5 +1,5 @@
 # An archive of three nodes. The certificates come from the Secret evtlog-archive-tls:
-# see "Certificates" in docs/deploy.md. Only the nodes and their operator get the admin token:
+# see "Certificates" in docs/operate/deploy.md. Only the nodes and their operator get the admin token:
 #
 #   kubectl create secret generic evtlog-archive-admin --from-literal=token=$(openssl rand -hex 16)
 apiVersion: v1

@@ -90,4 +90,4 @@ spec:
             secretName: evtlog
             items: [{key: tokens.txt, path: tokens.txt}]
         - name: tls
-          secret: {secretName: evtlog-client-tls} # a client's certificate: see docs/deploy.md
+          secret: {secretName: evtlog-client-tls} # a client's certificate: see docs/operate/deploy.md

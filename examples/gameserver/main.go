@@ -8,7 +8,7 @@
 //
 // Start reading at game.go, which sets up the entities, consumer groups and announcements. rules.go
 // and code.go contain the game logic, read.go the queries, web.go the HTTP routes, and bots.go the
-// computer players. docs/game-server.md explains the design.
+// computer players. docs/tutorials/game-server.md explains the design.
 package main
 
 import (

@@ -54,7 +54,7 @@ func TestLongSeaweedFSThreeNodesAndDuckDB(t *testing.T) {
 	for _, o := range must(from.List(t.Context(), "", "", 1000)) {
 		must(0, to.Put(t.Context(), objectstore.Object{Name: o.Name}, must(from.Get(t.Context(), o, 0, o.Size))))
 	}
-	page := regexp.MustCompile("(?s)```sql\n(SELECT.*?);").FindSubmatch(must(os.ReadFile("../../docs/history.md")))
+	page := regexp.MustCompile("(?s)```sql\n(SELECT.*?);").FindSubmatch(must(os.ReadFile("../../docs/operate/history.md")))
 	for query, want := range map[string]string{
 		`SELECT count(*), count(DISTINCT id), count(DISTINCT data->>'number'), count(DISTINCT key), typeof(first(data))
 		 FROM 's3://events/prod/shop/orders/*.parquet'`: "99900,99900,99900,999,JSON",

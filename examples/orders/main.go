@@ -4,7 +4,7 @@
 //	go run ./examples/orders
 //
 // Start reading at orders.go, which appends the events. projection.go copies the events into
-// SQLite, and web.go defines the HTTP routes. docs/order-service.md lists requests to try.
+// SQLite, and web.go defines the HTTP routes. docs/tutorials/order-service.md lists requests to try.
 package main
 
 import (

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// These rules check ledgerStream: its entities, and its delayed group. Each exception is a limit in docs/entities.md.
+// These rules check ledgerStream: its entities, and its delayed group. Each exception is a limit in docs/develop/entities.md.
 
 // ledger has the facts of ledgerStream by account.
 type ledger struct {

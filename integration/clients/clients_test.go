@@ -1,5 +1,5 @@
 // Package clients tests evtlog from other languages and tools. It runs the snippets of
-// docs/clients.md in a browser, Node.js, Python and curl against a real server, so that the
+// docs/develop/clients.md in a browser, Node.js, Python and curl against a real server, so that the
 // documented code is known to work. "scripts/test.sh --tools" installs the required programs.
 package clients
 
@@ -35,11 +35,11 @@ const (
 	disconnects = 3
 )
 
-// snippet returns the first code block under a heading of docs/clients.md, with the server address
+// snippet returns the first code block under a heading of docs/develop/clients.md, with the server address
 // replaced by url.
 func snippet(t *testing.T, heading, url string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/clients.md")
+	text, err := os.ReadFile("../../docs/develop/clients.md")
 	if err != nil {
 		t.Fatal(err)
 	}

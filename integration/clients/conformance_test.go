@@ -22,7 +22,7 @@ type result struct {
 
 // TestConformance runs the public test suite of the Durable Streams protocol against "evtlog serve"
 // twice: unchanged, and with the bodies translated by testdata/conformance/translate.js. Each
-// failure must be explained by an unsupported feature, and the counts must match docs/clients.md.
+// failure must be explained by an unsupported feature, and the counts must match docs/develop/clients.md.
 func TestConformance(t *testing.T) {
 	p := buildProgram(t)
 	plain, translated := runSuite(t, p, false), runSuite(t, p, true)
@@ -45,13 +45,13 @@ func TestConformance(t *testing.T) {
 	for row, n := range counts {
 		want = append(want, fmt.Sprintf("| %d | %s", n, row))
 	}
-	page, err := os.ReadFile("../../docs/clients.md")
+	page, err := os.ReadFile("../../docs/develop/clients.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, text := range want {
 		if !strings.Contains(string(page), text) {
-			t.Errorf("docs/clients.md does not say %q", text)
+			t.Errorf("docs/develop/clients.md does not say %q", text)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (r result) message() string {
 	return message
 }
 
-// features lists the unsupported features. name is the start of a table row in docs/clients.md, and
+// features lists the unsupported features. name is the start of a table row in docs/develop/clients.md, and
 // pattern matches the name or message of a test that fails for lack of the feature.
 var features = []struct{ name, pattern string }{
 	{"need forks", `^Fork`},

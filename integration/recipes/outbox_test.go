@@ -36,7 +36,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// shop contains a database with the outbox table of docs/outbox.md, a Redis server and an archive.
+// shop contains a database with the outbox table of docs/develop/outbox.md, a Redis server and an archive.
 type shop struct {
 	t       *testing.T
 	db      *sql.DB
@@ -48,7 +48,7 @@ func newShop(t *testing.T) *shop {
 	s := &shop{t: t, db: must(sql.Open("sqlite3", "file:"+t.TempDir()+"/shop?_pragma=synchronous(off)")), redis: redistest.Start(t), archive: archivetest.NewMemory()}
 	s.db.SetMaxOpenConns(1)
 	t.Cleanup(func() { _ = s.db.Close() })
-	page := must(os.ReadFile("../../docs/outbox.md"))
+	page := must(os.ReadFile("../../docs/develop/outbox.md"))
 	s.exec(string(regexp.MustCompile("(?s)```sql\n(CREATE.*?)```").FindSubmatch(page)[1]))
 	return s
 }

@@ -19,5 +19,5 @@
 // server, and later rejects an empty URL, because the server may hold records that are not archived yet.
 //
 // A program that imports only package runtime links neither the in-process Redis nor Parquet.
-// See docs/embedding.md for a guide.
+// See docs/develop/embedding.md for a guide.
 package embedded

@@ -12,5 +12,5 @@
 // Otherwise it reads the newer records and runs the command again. Any number of processes can
 // therefore serve the same key, but commands must not have side effects.
 //
-// See docs/entities.md for recipes and limits.
+// See docs/develop/entities.md for recipes and limits.
 package entity

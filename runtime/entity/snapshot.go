@@ -32,7 +32,7 @@ var (
 	errStateHasAliases = errors.New("two pointers, slices or maps of the state lead to one part, and JSON would make two of it; keep an index or a name instead")
 )
 
-// snapshot is the stored form of a version. docs/formats/wire.md describes it.
+// snapshot is the stored form of a version. docs/contributing/formats/wire.md describes it.
 type snapshot[S any] struct {
 	Version string    `json:"version"`
 	Count   int64     `json:"count"`

@@ -30,7 +30,7 @@ import (
 
 var withSnapshots = config{Snapshot: "1", MaxActive: 1}
 
-// snapshotKey follows docs/formats/wire.md.
+// snapshotKey follows docs/contributing/formats/wire.md.
 func snapshotKey(key string) string {
 	sum := sha256.Sum256([]byte(key))
 	return "emq:{bank}:stream:accounts:snapshot:" + base64.RawURLEncoding.EncodeToString(sum[:18])

@@ -2,7 +2,7 @@
 //
 // [Plan] and [Copy.Run] copy one stream between any two stores. A restore is such a copy, and
 // [Create] uses them to build a new data directory. A running server instead sends a tar stream
-// with [Write], which [Unpack] turns into a data directory. docs/formats/archive-file.md describes
+// with [Write], which [Unpack] turns into a data directory. docs/contributing/formats/archive-file.md describes
 // the tar entries.
 //
 // The bucket stores a stream's older records in Parquet objects called segments. It is always

@@ -13,7 +13,7 @@
 // starts a runtime, by default on an in-process, Redis-compatible server.
 //
 // A directory whose archive file is missing or has been replaced is rejected until it is restored,
-// so that streams never silently restart from an empty state. docs/formats/directory.md specifies
+// so that streams never silently restart from an empty state. docs/contributing/formats/directory.md specifies
 // the rules.
 package datadir
 

@@ -1,5 +1,5 @@
 // Package recordjson converts records to and from the JSON format that the command line, the HTTP
-// API and the console share. docs/formats/json.md specifies the format.
+// API and the console share. docs/reference/http-api.md specifies the format.
 //
 // An event is the JSON value in a record's "data" field. A record is an object that contains the
 // event together with its ID, key and other fields.

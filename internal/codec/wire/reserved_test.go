@@ -23,7 +23,7 @@ func TestHideRemovesReservedFieldsAndKeepsItsInput(t *testing.T) {
 	}
 }
 
-// The value was computed with Python's hashlib, from docs/formats/wire.md.
+// The value was computed with Python's hashlib, from docs/contributing/formats/wire.md.
 func TestIdempotencyTagMatchesDocumentedFormat(t *testing.T) {
 	tag := NewIdempotencyTag("ada", "cart-1", []evtlog.Record{{Fields: []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("data", "1")}}, {}})
 	field := tag.Field()

@@ -37,7 +37,7 @@ func (e *UnarchivableError) Error() string {
 func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
 	b, ok := s.Archive.(tier.BucketArchive)
 	if !ok {
-		return 0, errors.New("it needs an archive with a bucket, which may be a directory; see docs/history.md")
+		return 0, errors.New("it needs an archive with a bucket, which may be a directory; see docs/operate/history.md")
 	}
 	wanted := map[string]bool{}
 	for _, key := range keys {

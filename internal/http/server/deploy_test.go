@@ -27,10 +27,10 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// deployGuideSnippet returns the first code block under a heading of docs/deploy.md.
+// deployGuideSnippet returns the first code block under a heading of docs/operate/deploy.md.
 func deployGuideSnippet(t *testing.T, heading string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../../docs/deploy.md")
+	text, err := os.ReadFile("../../../docs/operate/deploy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func deployGuideSnippet(t *testing.T, heading string) string {
 	return code
 }
 
-// The server runs with the Redis ACL from docs/deploy.md. Only CONFIG commands may be denied.
+// The server runs with the Redis ACL from docs/operate/deploy.md. Only CONFIG commands may be denied.
 func TestDocumentedRedisACLIsSufficient(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -97,7 +97,7 @@ func TestDocumentedCertificateCommandsWork(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	dir := t.TempDir()
-	page, err := os.ReadFile("../../../docs/operations-archive.md")
+	page, err := os.ReadFile("../../../docs/operate/archive-cluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

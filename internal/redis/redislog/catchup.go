@@ -192,7 +192,7 @@ type UnattendedError struct {
 // Error implements error.
 func (e *UnattendedError) Error() string {
 	return fmt.Sprintf("the group %q of %s is lagging, and no member reads its catch-up stream; members that read only the live stream get no records, not even new ones; "+
-		"run an evtlog consumer in the group, or give the group back to other programs as docs/consumers.md describes", e.Group, e.Stream)
+		"run an evtlog consumer in the group, or give the group back to other programs as docs/develop/consumers.md describes", e.Group, e.Stream)
 }
 
 // fillStep is the number of records per transaction, which blocks Redis for about a millisecond.

@@ -20,6 +20,6 @@
 //
 // Integers without a stated size are unsigned varints, and IDs are encoded with [Word]. Record flag
 // 1 represents evtlog.Record.Unbranded. The form byte is 1, plus 2 if the records are compressed as
-// one zstd frame, plus 4 if any record may have a key. See docs/formats/archive-file.md for the
+// one zstd frame, plus 4 if any record may have a key. See docs/contributing/formats/archive-file.md for the
 // full format.
 package block

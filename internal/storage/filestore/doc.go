@@ -16,5 +16,5 @@
 // data or for the absence of data. Entries have checksums, every row is linked to its successor
 // (see table), and bbolt's page structure is checked before the file is opened (see [CheckPages]).
 //
-// docs/formats/archive-file.md specifies the format.
+// docs/contributing/formats/archive-file.md specifies the format.
 package filestore

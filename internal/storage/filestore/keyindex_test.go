@@ -403,7 +403,7 @@ func TestWalkRunsEndsDuringAppends(t *testing.T) {
 	must(t, store.walkRuns(func(_, _ []byte) error { return nil }, appendOne))
 }
 
-// This test logs the figures that docs/operations-archive.md quotes.
+// This test logs the figures that docs/operate/archive-cluster.md quotes.
 func TestLongSizeOfTheKeyIndex(t *testing.T) {
 	long.Test(t)
 	t.Parallel()

@@ -82,7 +82,7 @@ const (
 )
 
 // appendPostings delta-encodes sorted postings of the run that ends at end. See
-// docs/formats/archive-file.md.
+// docs/contributing/formats/archive-file.md.
 func appendPostings(dst []byte, end uint64, postings []posting) []byte {
 	prev := posting{first: end}
 	for _, p := range postings {

@@ -1,7 +1,7 @@
 // Package positionlog finds the archived records that make up one snapshot of group positions.
 //
 // A snapshot is usually one record of the stream [evtlog.StreamName.Positions]. A larger snapshot
-// continues in further records, which name its first one. docs/formats/wire.md describes their content.
+// continues in further records, which name its first one. docs/contributing/formats/wire.md describes their content.
 package positionlog
 
 import (

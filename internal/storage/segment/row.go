@@ -7,7 +7,7 @@
 // and reads by key can fetch only part of a file. The footer and every row group have a checksum,
 // which is verified before decoding.
 //
-// docs/formats/segment.md specifies the format.
+// docs/contributing/formats/segment.md specifies the format.
 package segment
 
 import (

@@ -4,7 +4,7 @@
 // Removals are synced, and happen before the records leave the archive, so that a crash cannot leave a snapshot
 // of removed records behind. A write is discarded if it could bring such a snapshot back.
 //
-// docs/formats/directory.md describes the files.
+// docs/contributing/formats/directory.md describes the files.
 package snapshotstore
 
 import (

@@ -4,7 +4,7 @@
 // The model checks a design, and calls no code of the runtime. The runtime implements three of its
 // safeguards: readers stop at the watermark, a new ID requires proof from the archive, and the
 // archive accepts a block only after its predecessor. The runtime does not have the epoch or the
-// rollback yet, and docs/limits.md lists the consequences.
+// rollback yet, and docs/reference/limits.md lists the consequences.
 //
 // # The protocol
 //
