@@ -86,7 +86,7 @@ func TestSelectBenchmarks(t *testing.T) {
 }
 
 func TestRowNamesAreUniqueAndDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/reference/benchmarks.md")
+	page, err := os.ReadFile("../docs/contributing/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestRowNamesAreUniqueAndDocumented(t *testing.T) {
 			}
 			seen[name] = true
 			if !bytes.Contains(page, []byte("`"+name+"`")) {
-				t.Errorf("docs/reference/benchmarks.md does not explain the row %s", name)
+				t.Errorf("docs/contributing/performance.md does not explain the row %s", name)
 			}
 		}
 	}
