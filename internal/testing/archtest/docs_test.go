@@ -87,3 +87,70 @@ func TestArchitectureNamesPackages(t *testing.T) {
 		}
 	}
 }
+
+// TestIndexListsEveryPage also covers the website, whose sidebar is built from the index pages.
+func TestIndexListsEveryPage(t *testing.T) {
+	for _, f := range manualPages(t) {
+		if path.Base(f.path) == "README.md" || path.Dir(f.path) == "docs/reference/cli" {
+			continue
+		}
+		folder := "docs/"
+		if strings.HasPrefix(f.path, "docs/contributing/") {
+			folder = "docs/contributing/"
+		}
+		item := regexp.MustCompile(`(?m)^- \[[^]]+\]\(` + regexp.QuoteMeta(strings.TrimPrefix(f.path, folder)) + `\)`)
+		if !item.MatchString(repositoryFile(t, folder+"README.md")) {
+			t.Errorf("the index of %s has no list item for %s", folder, f.path)
+		}
+	}
+}
+
+func manualPages(t *testing.T) []file {
+	return slices.DeleteFunc(tree(t), func(f file) bool {
+		return !strings.HasPrefix(f.path, "docs/") || path.Ext(f.path) != ".md"
+	})
+}
+
+var (
+	goBlock       = regexp.MustCompile("(?s)```go\n(.*?)\n```")
+	onlyImports   = regexp.MustCompile(`^import (\([^)]*\)|"[^"]*")$`)
+	exampleOutput = regexp.MustCompile(`(?s)// (?:Unordered o|O)utput:(.*?)\n}`)
+)
+
+// TestManualQuotesTestedCode checks that each Go block of the manual is an excerpt from examples or
+// integration/recipes, where tests run it, and that the manual shows the output that they expect.
+func TestManualQuotesTestedCode(t *testing.T) {
+	var recipes, examples, manual strings.Builder
+	for _, f := range tree(t) {
+		switch {
+		case f.isGo() && strings.HasPrefix(f.path, "integration/recipes/"):
+			recipes.Write(f.text)
+		case f.isGo() && strings.HasPrefix(f.path, "examples/"):
+			examples.Write(f.text)
+		}
+	}
+	tested := collapseSpace(recipes.String() + examples.String())
+	for _, page := range manualPages(t) {
+		manual.Write(page.text)
+		for _, m := range goBlock.FindAllStringSubmatch(string(page.text), -1) {
+			if !onlyImports.MatchString(m[1]) && !strings.Contains(tested, collapseSpace(m[1])) {
+				t.Errorf("%s: this code is in neither integration/recipes nor examples:\n%s", page.path, m[1])
+			}
+		}
+	}
+
+	shown := collapseSpace(manual.String())
+	outputs := exampleOutput.FindAllStringSubmatch(recipes.String(), -1)
+	if len(outputs) == 0 {
+		t.Fatal("integration/recipes has no example with output")
+	}
+	for _, m := range outputs {
+		for line := range strings.Lines(strings.ReplaceAll(m[1], "\t//", "")) {
+			if !strings.Contains(shown, collapseSpace(line)) {
+				t.Errorf("the manual does not show this output of integration/recipes: %s", line)
+			}
+		}
+	}
+}
+
+func collapseSpace(text string) string { return strings.Join(strings.Fields(text), " ") }
