@@ -25,6 +25,29 @@ jobs:
       - name: Lint, and test on Redis 7.0, Redis 8, Valkey and the in-process Redis
         run: bash .ci/run
 
+  # This job has never run, because evtlog has so far been developed on Linux only. After its first
+  # success, remove this comment and update "What is not tested" in docs/reference/limits.md.
+  macos:
+    name: macOS smoke test (never run)
+    runs-on: macos-15
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - name: Append an event, take a backup, kill the server, and read both copies
+        run: |
+          go build -o bin/evtlog ./cmd/evtlog
+          bin/evtlog serve --data events shop/orders &
+          server=$!
+          curl --fail --retry 10 --retry-connrefused -d '{"total":12.5}' 'http://127.0.0.1:4437/shop/orders?key=ada'
+          bin/evtlog backup --data events --to backup
+          kill -9 "$server"
+          wait "$server" || true
+          bin/evtlog replay shop/orders --data events | grep ada
+          bin/evtlog replay shop/orders --data backup | grep ada
+
   govulncheck:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
