@@ -128,10 +128,10 @@ func TestCommandsDoNotModifyAdoptedStream(t *testing.T) {
 		code int
 		want string
 	}{
-		{"stream ls", exitOK, "\norders "},
+		{"stream list", exitOK, "\norders "},
 		{"replay orders", exitOK, `{"n":"2"}`},
-		{"group ls orders", exitOK, "mail:v1"},
-		{"dead ls orders", exitOK, ""},
+		{"group list orders", exitOK, "mail:v1"},
+		{"dead list orders", exitOK, ""},
 		{"group seek orders bill --to 1h --yes", exitFailed, "XGROUP SETID"},
 		{"doctor orders", exitOK, "emq:@:{orders}:*"},
 		{"doctor orders", exitOK, `"mail:v1" has read and acknowledged`},

@@ -39,19 +39,24 @@ func (a *app) appendCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "append",
-		Short: "Append the JSON lines of standard input, and print the id of each",
-		Long: "Each line is one event: any JSON value. It is stored in the field \"data\", without\n" +
-			"white space and otherwise unchanged. One id per line is printed, in order. A line\n" +
-			"that is rejected ends the command with its number; the lines before it are kept.\n\n" +
-			"With --records each line is a record as replay prints it. That copies a stream,\n" +
-			"under new ids, and writes flat fields: {\"fields\":{\"name\":\"value\"}}.",
-		Example: "  evtlog append shop/orders --key-from customer.id < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
+		Short: "Append events from standard input",
+		Long: `Read one JSON value per line from standard input, append each value as an event, and
+print the new IDs in order. evtlog removes the whitespace between JSON tokens, and
+stores the event in the record's "data" field. If a line is rejected, the command stops
+and reports the line number. Earlier lines remain in the stream.
+
+With --records, each line is a complete record as printed by "evtlog replay". Use this
+flag to copy a stream (the copies receive new IDs), or to write plain Redis fields with
+lines such as {"fields":{"name":"value"}}.`,
+		Example: `  echo '{"total":12.5}' | evtlog append shop/orders --data events --key ada
+  echo '{"user":{"id":"bob"}}' | evtlog append shop/orders --data events --key-from user.id
+  evtlog replay shop/orders --data events | evtlog append shop/copy --data events --records`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if key != "" && keyFrom != "" {
-				return usageError(errors.New("--key and --key-from exclude each other; give one of them"))
+				return usageError(errors.New("--key and --key-from cannot be used together; choose either a fixed key or a path"))
 			}
 			if keyOptional && keyFrom == "" {
-				return usageError(errors.New("--key-optional needs --key-from; give the path of the key"))
+				return usageError(errors.New("--key-optional requires --key-from; add the path of the key, such as --key-from customer.id"))
 			}
 			parse := recordjson.ParseEvent
 			if records {
@@ -67,11 +72,11 @@ func (a *app) appendCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	addKeyFlag(cmd, &key, "give each record this key")
-	cmd.Flags().StringVar(&keyFrom, "key-from", "", "take the key from this `path` in each event, such as customer.id")
-	cmd.Flags().BoolVar(&keyOptional, "key-optional", false, "append an event without a key if the path of --key-from is missing or null")
-	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
-	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
+	addKeyFlag(cmd, &key, "assign this `key` to every record")
+	cmd.Flags().StringVar(&keyFrom, "key-from", "", "read each event's key from this JSON `path`, such as customer.id")
+	cmd.Flags().BoolVar(&keyOptional, "key-optional", false, "append an event without a key if its --key-from value is missing or null")
+	cmd.Flags().BoolVar(&records, "records", false, `read complete records, as printed by "evtlog replay", instead of events`)
+	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "timeout for each batch of lines")
 	beforeRun(cmd, func() error { return checkPositive("timeout", timeout) })
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "id", "id")
@@ -94,7 +99,7 @@ func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Pa
 		}
 		last := errors.Is(readErr, io.EOF)
 		if err := out.flush(last); err != nil {
-			return fmt.Errorf("receipts: %w", err)
+			return fmt.Errorf("cannot print the IDs of the appended records: %w", err)
 		}
 		if last {
 			return nil
@@ -197,7 +202,7 @@ func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, budge
 		}
 		if err := scan.Err(); err != nil {
 			if errors.Is(err, bufio.ErrTooLong) {
-				err = fmt.Errorf("it is longer than a record of %d bytes can be; store the body elsewhere", evtlog.MaxRecordBytes)
+				err = fmt.Errorf("the line exceeds the record size limit of %d bytes; store large payloads elsewhere and append a reference", evtlog.MaxRecordBytes)
 			}
 			send(inputLine{number: number + 1, err: err})
 		}
@@ -250,13 +255,19 @@ type lineError struct {
 }
 
 func (e *lineError) Error() string {
-	text := fmt.Sprintf("line %d: %v; the lines before it were appended", e.line, e.err)
-	if len(e.appendedAfter) > 0 {
-		text += ", and of those after it " + lineRanges(e.appendedAfter)
+	problem, remedy := cutRemedy(strings.TrimPrefix(e.err.Error(), "evtlog: "))
+	text := fmt.Sprintf("line %d: %s", e.line, problem)
+	switch {
+	case len(e.appendedAfter) > 0:
+		text += fmt.Sprintf(" (all earlier lines were appended, and so were these later lines: %s)", lineRanges(e.appendedAfter))
+	case e.line > 1:
+		text += " (all earlier lines were appended)"
 	}
-	var uncertain *evtlog.UncertainError
-	if errors.As(e.err, &uncertain) {
-		text += fmt.Sprintf("; check whether this one was, with \"evtlog replay %s --from %s --to %s\"", uncertain.Stream, uncertain.ID, uncertain.ID)
+	if uncertain, ok := errors.AsType[*evtlog.UncertainError](e.err); ok {
+		remedy = fmt.Sprintf(`run "evtlog replay %s --from %s --to %s" to check whether this line was appended`, uncertain.Stream, uncertain.ID, uncertain.ID)
+	}
+	if remedy != "" {
+		text += remedySeparator + remedy
 	}
 	return text
 }
@@ -320,7 +331,7 @@ func addKey(fields []evtlog.Field, key string) ([]evtlog.Field, error) {
 	case key == "" || own == key:
 		return fields, nil
 	case has:
-		return nil, fmt.Errorf("the record has the key %.40q, not %q; remove its key, or leave out the flag", own, key)
+		return nil, fmt.Errorf("the record's key %.40q conflicts with %q; remove the key from the record, or omit --key and --key-from", own, key)
 	}
 	return slices.Insert(fields, 0, evtlog.F(evtlog.KeyField, key)), nil
 }
@@ -335,9 +346,9 @@ func (p keyPath) keyOf(r evtlog.Record) (string, error) {
 	case value.Type == gjson.Number:
 		return value.Raw, evtlog.CheckKey(value.Raw)
 	case value.Type != gjson.Null:
-		return "", fmt.Errorf("--key-from: %s is %.40s, not a string or a number; correct the line or the path", p.path, value.Raw)
+		return "", fmt.Errorf("the value at --key-from path %q is %.40s, not a string or a number; correct the event or the path", p.path, value.Raw)
 	case p.optional:
 		return "", nil
 	}
-	return "", fmt.Errorf("--key-from: the event has no value at %s; correct the line or the path, or add --key-optional to append such events without a key", p.path)
+	return "", fmt.Errorf("the event has no value at --key-from path %q; correct the path, or add --key-optional to append such events without a key", p.path)
 }

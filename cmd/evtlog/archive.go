@@ -18,7 +18,7 @@ import (
 )
 
 func (a *app) archiveCommand() *cobra.Command {
-	return parentCommand("archive", "Run and manage archive nodes, or check and shrink an archive file",
+	return parentCommand("archive", "Run archive nodes, and verify or compact an archive",
 		a.archiveServeCommand(), a.archiveStatusCommand(), a.archiveRemoveCommand(), a.archiveTransferCommand(), a.archiveRecoverCommand(),
 		a.archiveVerifyCommand(), a.archiveCompactCommand(),
 	)
@@ -31,9 +31,9 @@ type fileFlags struct {
 }
 
 func (f *fileFlags) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.data, "data", "", dataUsage+", while it is not in use")
-	cmd.Flags().StringVar(&f.file, "archive", "", "archive file")
-	cmd.Flags().StringVar(&f.nodeDir, "dir", "", "directory of a stopped node")
+	cmd.Flags().StringVar(&f.data, "data", "", dataUsage+", which must not be in use")
+	cmd.Flags().StringVar(&f.file, "archive", "", "archive `file`")
+	cmd.Flags().StringVar(&f.nodeDir, "dir", "", "`directory` of a stopped archive node")
 	beforeRun(cmd, func() error {
 		if !cmd.Flags().Changed("archive") {
 			f.file = "" // ignore $EVTLOG_ARCHIVE, so that a file is never rewritten unless it is named
@@ -89,10 +89,19 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 		file  fileFlags
 	)
 	cmd := &cobra.Command{
-		Use: "verify", Short: "Check every byte of an archive", Args: noArgs,
-		Long: "Recomputes each checksum and the chain of hashes: of the file that --data, --archive or --dir\n" +
-			"names, or else of each node in --nodes. A node repairs single entries of its log; other\n" +
-			"damage stops it. Exit code 6 means damage.",
+		Use: "verify", Short: "Check an archive for corruption", Args: noArgs,
+		Long: `Recompute every checksum and the hash chain of an archive. The command exits with code 6
+if it finds corruption.
+
+To verify an archive file, stop the process that uses the file, and pass --data,
+--archive or --dir. Otherwise, the command verifies each running node in --nodes. A node
+repairs individual corrupt entries of its Raft log, and shuts down if it finds any other
+corruption.`,
+		Example: `  # With the server stopped:
+  evtlog archive verify --data events
+
+  # With an archive cluster:
+  evtlog archive verify --nodes archive-1:7461,archive-2:7461,archive-3:7461`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file.path() == "" {
 				return where.withClient(cmd, func(ctx context.Context, c *client.Client) error {
@@ -110,7 +119,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 		},
 	}
 	where.addFlags(cmd, time.Hour)
-	cmd.Flags().Lookup("timeout").Usage = "how long each node may take"
+	cmd.Flags().Lookup("timeout").Usage = "timeout for verifying each node"
 	file.addFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd
@@ -122,7 +131,7 @@ func (a *app) verifyNodes(ctx context.Context, c *client.Client, where *clusterF
 	progress := a.startProgress()
 	defer progress.stop()
 	for i, address := range where.nodes {
-		progress.setStatus("node %d of %d, %s, is being checked", i+1, len(where.nodes), address)
+		progress.setStatus("verifying node %d of %d (%s)", i+1, len(where.nodes), address)
 		views[i].Where = address
 		ctx, cancel := context.WithTimeout(ctx, where.timeout)
 		views[i].Report, errs[i] = c.Verify(ctx, address)
@@ -138,7 +147,7 @@ func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, erro
 	}
 	progress := a.startProgress()
 	defer progress.stop()
-	progress.setStatus("%q is being checked", path)
+	progress.setStatus("verifying %s", path)
 	r, err := v.Verify(ctx)
 	return r, errors.Join(err, v.Close())
 }
@@ -157,7 +166,7 @@ func (a *app) showVerified(views []verifyView, errs []error) error {
 		if errors.Is(errs[i], archive.ErrCorrupt) {
 			v.Damage = state
 		}
-		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d blocks, %d repaired: %s", v.Records, v.Blocks, v.Repaired, state)})
+		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%s in %s, %d repaired: %s", quantity(v.Records, "record"), quantity(v.Blocks, "block"), v.Repaired, state)})
 	}
 	return errors.Join(a.printObject(views, rows), errors.Join(errs...))
 }
@@ -176,13 +185,19 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 		yes  bool
 	)
 	cmd := &cobra.Command{
-		Use: "compact --data DIR | --archive FILE | --dir DIR", Short: "Shrink an archive file, and remove the bytes of dropped records", Args: noArgs,
-		Long: "Stop the program or node that has the file first, and run this as the same user. It\n" +
-			"writes a new file beside the old one, verifies it, and replaces the old one. It may be\n" +
-			"interrupted and repeated. In a cluster, compact one node at a time.",
+		Use: "compact --data DIR | --archive FILE | --dir DIR", Short: "Reclaim unused space in an archive file", Args: noArgs,
+		Long: `Rewrite an archive file without the data of records that were deleted, erased or moved
+to the bucket. The command writes a new file next to the old one, verifies the new file,
+and then replaces the old one. You can safely interrupt the command and run it again.
+
+First stop the process that uses the file, and run the command as the same user. In an
+archive cluster, compact one node at a time.`,
+		Example: `  # With the server stopped:
+  evtlog archive compact --data events --dry-run
+  evtlog archive compact --data events --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file.path() == "" {
-				return usageError(errors.New("give one of --data, --archive or --dir: a data directory, an archive file, or the directory of a node"))
+				return usageError(errors.New("no archive file specified; use --data DIR, --archive FILE, or --dir DIR for an archive node"))
 			}
 			if err := file.checkDirectory(cmd.Context(), purposeOf(yes)); err != nil {
 				return err
@@ -200,7 +215,7 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 		},
 	}
 	file.addFlags(cmd)
-	addConfirmFlags(cmd, &yes, "rewrites the file without its dropped records")
+	addConfirmFlags(cmd, &yes, "rewrites the archive file")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
@@ -230,7 +245,7 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 	defer func() { err = errors.Join(err, v.Close()) }()
 	progress := a.startProgress()
 	defer progress.stop()
-	progress.setStatus("%s: freeing the space of dropped records", view.File)
+	progress.setStatus("compacting %s", view.File)
 	view.After, err = v.CompactSize()
 	if err != nil {
 		return err

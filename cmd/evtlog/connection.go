@@ -38,9 +38,9 @@ import (
 // addConnectionFlags declares --server and --data. If the command can also use an archive next to
 // --redis, call a.archive.addFlags afterwards.
 func (a *app) addConnectionFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&a.serverURL, "server", "", `URL of a running "evtlog serve", such as http://127.0.0.1:4437; its token is $EVTLOG_TOKEN`)
+	cmd.Flags().StringVar(&a.serverURL, "server", "", "`URL` of an evtlog server, such as http://127.0.0.1:4437 (set $EVTLOG_TOKEN to authenticate)")
 	a.archive.addDataFlag(cmd)
-	cmd.Flag("data").Usage += "; if a server or program runs on it, the command goes through that process"
+	cmd.Flag("data").Usage += ", which may be in use by a server or an embedded program"
 	beforeRun(cmd, func() error { return a.findServer(cmd) })
 }
 
@@ -102,7 +102,7 @@ func purposeOf(writes bool) datadir.Purpose {
 
 func (a *app) warn(warnings []string) {
 	for _, text := range warnings {
-		fmt.Fprintln(a.stderr, text)
+		a.notify("%s", text)
 	}
 }
 
@@ -173,7 +173,10 @@ func (a *app) explainDefaultRedis(err error) error {
 	if a.redisURL != "" || !errors.Is(err, evtlog.ErrUnavailable) {
 		return err
 	}
-	return fmt.Errorf("%w; that is the default address: give --server, --data or --redis, or export EVTLOG_SERVER or EVTLOG_REDIS_URL", err)
+	if refused, ok := errors.AsType[*os.SyscallError](err); ok && refused.Syscall == "connect" {
+		err = &rewordedError{text: "cannot connect to Redis at 127.0.0.1:6379 (the default): " + refused.Err.Error(), err: err}
+	}
+	return withRemedy(err, "use --server URL, --data DIR or --redis URL")
 }
 
 // eventLog is the part of a stream that append, replay and tail use. Both directLog and the HTTP
@@ -206,7 +209,7 @@ func (d directLog) FollowPages(ctx context.Context, after evtlog.ID) iter.Seq2[r
 	return runtime.FollowPages(ctx, d.Log, after)
 }
 
-const dataUsage = `data directory of "serve --data" or embedded.Start, or a backup`
+const dataUsage = "data `directory`"
 
 // dataFlags holds the value of --data, the options for opening that directory, and the outcome.
 type dataFlags struct {
@@ -223,10 +226,11 @@ type dataFlags struct {
 func (f dataFlags) explain(openErr error) error {
 	switch {
 	case errors.Is(f.socketErr, fs.ErrPermission):
-		return fmt.Errorf("%w; only the owner of %s can use its admin socket, so run the command as that user", openErr, f.dir)
+		return withRemedy(openErr, "run the command as the owner of %q, because other users cannot access its admin socket", f.dir)
 	case f.socketErr != nil && errors.Is(openErr, archive.ErrLocked):
-		return fmt.Errorf(`%s is in use (%w), and its admin socket is unavailable (%s); if another command is running or the program is starting, try again; `+
-			`otherwise look for "admin socket" in the program's log, and stop the program or use --server`, f.dir, archive.ErrLocked, f.socketErr.Error())
+		text := fmt.Sprintf("data directory %q is locked by another process, and its admin socket is unavailable: %s", f.dir, f.socketErr)
+		return withRemedy(&rewordedError{text: text, err: openErr},
+			`try again in a moment, and if the error persists, search that process's log for "admin socket" and either stop the process or use --server`)
 	}
 	return openErr
 }
@@ -282,10 +286,10 @@ type archiveFlags struct {
 
 // addFlags declares the archive flags. what completes the help text "archive file to ...".
 func (f *archiveFlags) addFlags(cmd *cobra.Command, what string) {
-	cmd.Flags().StringVar(&f.path, "archive", "", "archive file to "+what)
+	cmd.Flags().StringVar(&f.path, "archive", "", "archive `file` to "+what)
 	f.cluster.addNodeFlags(cmd, nil)
-	cmd.Flags().StringVar(&f.bucket, "bucket", "", "s3:// URL or directory of the archive's bucket")
-	cmd.Flags().DurationVar(&f.cluster.timeout, "archive-timeout", 30*time.Second, "how long to wait for each reply of the nodes")
+	cmd.Flags().StringVar(&f.bucket, "bucket", "", "`location` of the archive's bucket: an s3:// URL or a directory")
+	cmd.Flags().DurationVar(&f.cluster.timeout, "archive-timeout", 30*time.Second, "timeout for each request to the archive nodes")
 	beforeRun(cmd, func() error { return f.check(cmd) })
 }
 
@@ -304,7 +308,7 @@ func (f *archiveFlags) check(cmd *cobra.Command) error {
 		return rejectUnused(cmd, "without --nodes", "archive-timeout", "cluster", "tls-cert", "tls-key", "tls-ca")
 	}
 	if f.path != "" {
-		return usageError(errors.New("--archive and --nodes each name an archive: give one of them"))
+		return usageError(errors.New("--archive and --nodes cannot be used together; choose either an archive file or an archive cluster"))
 	}
 	return f.cluster.check("archive-timeout")
 }
@@ -353,7 +357,7 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 		}
 		file, err := openArchiveFile(f.path, purpose)
 		if err != nil {
-			return nil, release, fmt.Errorf("open the archive: %w", err)
+			return nil, release, fmt.Errorf("--archive: %w", err)
 		}
 		return file, file.Close, nil
 	case len(f.cluster.nodes) == 0:
@@ -372,7 +376,7 @@ func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
 	dir := datadir.Dir(filepath.Dir(path))
 	inDirectory := dir.Archive() == filepath.Clean(path) && !isAbsent(dir.Settings())
 	if inDirectory && purpose != datadir.Read {
-		return usageError(fmt.Errorf("%s belongs to a data directory; give --data %s instead of --archive", path, dir))
+		return usageError(fmt.Errorf("archive file %q belongs to a data directory; use --data %s instead of --archive", path, dir))
 	}
 	return nil
 }

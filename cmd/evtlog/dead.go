@@ -17,17 +17,24 @@ import (
 )
 
 func (a *app) deadCommand() *cobra.Command {
-	return parentCommand("dead", "List dead letters, and retry or drop them",
+	return parentCommand("dead", "List, retry or drop dead letters",
 		a.deadListCommand(),
-		a.deadActionCommand("retry", "Give the records of dead letters to their group again",
-			"Only the group that failed gets a record, under its original id, the oldest first.\n"+
-				"The log does not change. A record that fails again gets a new dead letter. Without a flag\n"+
-				"that selects dead letters, it retries all open dead letters of the stream.",
+		a.deadActionCommand("retry", "Redeliver dead letters to their consumer groups",
+			`Redeliver the records of the selected dead letters, oldest first. Each record keeps its
+original ID, and is delivered only to the group that failed to process it. Nothing is
+appended to the stream. If a record fails again, evtlog creates a new dead letter.
+
+Unless you narrow the selection with flags, the command retries all open dead letters of
+the stream.`,
 			func(selection operation.Selection, dry bool) deadLetterOperation {
 				return operation.RetryDeadLetters{Selection: selection, DryRun: dry}
 			}),
-		a.deadActionCommand("drop", "Close dead letters without another attempt",
-			"They stay in the dead-letter stream; \"dead ls --all\" lists them.",
+		a.deadActionCommand("drop", "Close dead letters without retrying them",
+			`Mark the selected dead letters as dropped. Dropped dead letters remain in the
+dead-letter stream, where "evtlog dead list --all" shows them.
+
+Unless you narrow the selection with flags, the command drops all open dead letters of
+the stream.`,
 			func(selection operation.Selection, dry bool) deadLetterOperation {
 				return operation.DropDeadLetters{Selection: selection, DryRun: dry}
 			}),
@@ -48,12 +55,12 @@ func (a *app) addSelectionFlags(cmd *cobra.Command, selection *operation.Selecti
 	a.declareArgs(cmd, &names, "STREAM")
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "read older dead letters from")
-	cmd.Flags().StringVar(&selection.Group, "group", "", "only the dead letters of this group")
-	addKeyFlag(cmd, &key, "only the dead letters of this key")
-	cmd.Flags().StringSliceVar(&ids, "id", nil, "only these dead letters")
-	cmd.Flags().StringVar(&from, "from", "", "dead-lettered at or after this time, or a dead letter's id")
-	cmd.Flags().StringVar(&to, "to", "", "dead-lettered at or before this time, or a dead letter's id")
-	cmd.Flags().IntVar(&selection.Limit, "limit", 0, "largest number of dead letters, newest first (0: all)")
+	cmd.Flags().StringVar(&selection.Group, "group", "", "select only the dead letters of this consumer `group`")
+	addKeyFlag(cmd, &key, "select only the dead letters with this `key`")
+	cmd.Flags().StringSliceVar(&ids, "id", nil, "select only the dead letters with these comma-separated `IDs`")
+	cmd.Flags().StringVar(&from, "from", "", "select dead letters created at or after this `time` or dead letter ID")
+	cmd.Flags().StringVar(&to, "to", "", "select dead letters created at or before this `time` or dead letter ID")
+	cmd.Flags().IntVar(&selection.Limit, "limit", 0, "maximum number of dead letters, newest first (0 means no limit)")
 	beforeRun(cmd, func() error {
 		if err := checkName("group", selection.Group, keyspace.CheckGroup); err != nil {
 			return err
@@ -124,15 +131,20 @@ func (a *app) deadListCommand() *cobra.Command {
 		all       bool
 	)
 	cmd := &cobra.Command{
-		Use:     "ls",
-		Short:   "List the dead letters of a stream, the newest first",
-		Example: "  evtlog dead ls shop/orders --from yesterday --group mail",
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the dead letters of a stream",
+		Long: `List the open dead letters of a stream, newest first. A dead letter is a record that a
+consumer group has given up on, usually because the handler failed on every attempt. A
+dead letter stays open until you retry or drop it.`,
+		Example: `  evtlog dead list shop/orders --data events
+  evtlog dead list shop/orders --data events --key ada --from yesterday`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.runDeadLetterOperation(cmd.Context(), operation.ListDeadLetters{Selection: selection, All: all})
 		},
 	}
 	a.addSelectionFlags(cmd, &selection)
-	cmd.Flags().BoolVar(&all, "all", false, "also those that were retried or dropped")
+	cmd.Flags().BoolVar(&all, "all", false, "include dead letters that were retried or dropped")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
@@ -163,13 +175,13 @@ func (a *app) deadActionCommand(use, short, long string, newOperation func(selec
 	)
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long,
-		Example: "  evtlog dead " + use + " shop/orders --group mail --dry-run\n  evtlog dead " + use + " shop/orders --group mail --yes",
+		Example: "  evtlog dead " + use + " shop/orders --data events --key ada --dry-run\n  evtlog dead " + use + " shop/orders --data events --key ada --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.runDeadLetterOperation(cmd.Context(), newOperation(selection, !yes))
 		},
 	}
 	a.addSelectionFlags(cmd, &selection)
-	addConfirmFlags(cmd, &yes, "closes dead letters")
+	addConfirmFlags(cmd, &yes, "closes the selected dead letters")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }

@@ -26,20 +26,24 @@ func (a *app) demoCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Open a page where you can break the pipeline and count what is lost",
-		Long: "The scores of some bots are announced, appended, consumed, archived on three\n" +
-			"nodes and trimmed. The page has buttons that kill a consumer, the archive's leader or\n" +
-			"the connections to Redis. At the end everything is read back and compared.\n\n" +
-			"Redis is $EVTLOG_REDIS_URL (or --redis), else a private redis-server if one is\n" +
-			"installed, else the in-process Redis. Ctrl-C stops the bots and counts; a second one\n" +
-			"ends immediately.",
+		Short: "Run an interactive demo of failure and recovery",
+		Long: `Run a complete pipeline in which bots append game scores, a consumer group processes
+them, and three archive nodes store them. On the demo's web page you can kill a
+consumer, the archive's leader or the connections to Redis, and watch the system
+recover.
+
+Press Ctrl-C to stop the bots. The demo then reads every record back, and reports any
+losses or duplicates. A second Ctrl-C exits immediately.
+
+The demo uses the Redis in --redis or EVTLOG_REDIS_URL. If neither is set, the demo
+starts a private redis-server, or the in-process Redis if redis-server is not installed.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if duration < 0 {
-				return usageError(fmt.Errorf("--duration %s must not be negative; 0 plays until Ctrl-C", duration))
+				return usageError(fmt.Errorf("--duration %s must not be negative; use 0 to run until Ctrl-C", duration))
 			}
 			if !httpio.IsLoopback(listen) {
-				return usageError(fmt.Errorf("--listen %q is not a loopback address, and the page has no login; use 127.0.0.1, and ssh -L from another machine", listen))
+				return usageError(fmt.Errorf(`--listen %q must be a loopback address, because the demo has no authentication; listen on 127.0.0.1, and use "ssh -L" for remote access`, listen))
 			}
 			if headless {
 				listen = ""
@@ -47,10 +51,10 @@ func (a *app) demoCommand() *cobra.Command {
 			return a.demo(cmd, demo.Config{Duration: duration, UntilShown: shown, Listen: listen}, headless)
 		},
 	}
-	cmd.Flags().DurationVar(&duration, "duration", 0, "how long to play (0: until Ctrl-C)")
-	cmd.Flags().BoolVar(&headless, "headless", false, "open no page, print nothing while playing, and kill a consumer every few seconds")
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "loopback address of the page; port 0 takes a free one")
-	cmd.Flags().BoolVar(&shown, "until-shown", false, "end once the archive was read and a killed consumer has recovered")
+	cmd.Flags().DurationVar(&duration, "duration", 0, "how long to run the demo (0 means until Ctrl-C)")
+	cmd.Flags().BoolVar(&headless, "headless", false, "run without the web page, kill a consumer every few seconds, and print only the final report")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "loopback `address` of the web page, where port 0 selects a free port")
+	cmd.Flags().BoolVar(&shown, "until-shown", false, "stop after the archive has been read and a killed consumer has recovered")
 	_ = cmd.Flags().MarkHidden("until-shown") // for tests
 	a.addOutputFlag(cmd, "table")
 	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoChild("writer", demo.Writer), a.demoNodeCommand())
@@ -60,7 +64,7 @@ func (a *app) demoCommand() *cobra.Command {
 func (a *app) demo(cmd *cobra.Command, cfg demo.Config, headless bool) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("demo: cannot find this program to start its other processes: %w", err)
+		return fmt.Errorf("cannot locate the evtlog executable to start the demo's processes: %w", err)
 	}
 	cfg.RedisURL = os.Getenv("EVTLOG_REDIS_URL")
 	if cmd.Flags().Changed("redis") {
@@ -111,9 +115,10 @@ func reportRows(r demo.Report) [][2]string {
 		{"readable", fmt.Sprintf("%d = %d from the archive + %d from Redis", r.Readable, r.FromArchive, r.FromRedis)},
 		{"lost", fmt.Sprint(r.Lost)},
 		{"duplicates", fmt.Sprint(r.Duplicates)},
-		{"consumer", fmt.Sprintf("killed %d times, drained %d pending records, %d records handled twice", r.ConsumerRestarts, r.DrainedAfterRestart, r.Redelivered)},
+		{"consumer", fmt.Sprintf("killed %s, drained %s, %s redelivered",
+			quantity(r.ConsumerRestarts, "time"), quantity(r.DrainedAfterRestart, "pending record"), quantity(r.Redelivered, "record"))},
 		{"watermark", idAndTime(r.Watermark)},
-		{"chain ok", fmt.Sprint(r.ChainOK)},
+		{"hash chain valid", fmt.Sprint(r.ChainOK)},
 		{"redis", r.Redis},
 	}
 }
@@ -128,7 +133,7 @@ func (a *app) demoChild(name string, run func(ctx context.Context, url, queue st
 			return run(cmd.Context(), os.Getenv("EVTLOG_REDIS_URL"), queue, a.stdout)
 		},
 	}
-	cmd.Flags().StringVar(&queue, "queue", "", "queue of the demonstration")
+	cmd.Flags().StringVar(&queue, "queue", "", "queue of the demo's streams")
 	return cmd
 }
 
@@ -147,7 +152,7 @@ func (a *app) demoNodeCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&cfg.Dir, "dir", "", "directory of the node")
 	cmd.Flags().StringVar(&cfg.Name, "name", "", "name of the node")
-	cmd.Flags().StringVar(&peers, "peers", "", "addresses of the nodes that run already")
-	cmd.Flags().StringVar(&cfg.Listen, "listen", "127.0.0.1:0", "address")
+	cmd.Flags().StringVar(&peers, "peers", "", "addresses of the running nodes")
+	cmd.Flags().StringVar(&cfg.Listen, "listen", "127.0.0.1:0", "address to listen on")
 	return cmd
 }

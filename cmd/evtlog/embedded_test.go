@@ -112,9 +112,9 @@ func TestChangesThroughTheSocketSurviveACleanStop(t *testing.T) {
 				if out := wantExit(t, exitOK, `"data":7`, "", "replay", "shop/orders", "--data", s.dir); strings.Count(out, "\n") != 4 {
 					t.Errorf("after one append and one erasure, the stream contains %s", out)
 				}
-				wantExit(t, exitOK, "mail (paused)", "", "group", "ls", "shop/orders", "--data", s.dir)
+				wantExit(t, exitOK, "mail (paused)", "", "group", "list", "shop/orders", "--data", s.dir)
 				var groups []groupView
-				decode(t, &groups, "group", "ls", "shop/orders", "--data", s.dir)
+				decode(t, &groups, "group", "list", "shop/orders", "--data", s.dir)
 				if audit, mail := groups[0].Lag.Records, groups[1].Lag.Records; audit != 2 || mail != 0 {
 					t.Errorf("audit lags by %d and mail by %d; want the new and the retried record, and nothing", audit, mail)
 				}
@@ -262,7 +262,7 @@ func TestOwnerRunsWithoutItsSocket(t *testing.T) {
 			appendAndUpload(t, dir, 0, 2)
 			var log strings.Builder
 			stop := startOwner(t, owner, dir, "shop/orders", &log)
-			wantExit(t, exitUnavailable, `look for "admin socket" in the program's log`, "2", "append", "shop/orders", "--data", dir)
+			wantExit(t, exitUnavailable, `search that process's log for "admin socket"`, "2", "append", "shop/orders", "--data", dir)
 			noError(t, stop(wait.Context(t)))
 			if text := log.String(); !strings.Contains(text, "cannot create the admin socket") || !strings.Contains(text, "server.sock") {
 				t.Errorf("the log does not explain the missing socket: %s", text)

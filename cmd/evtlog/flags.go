@@ -44,7 +44,7 @@ func rejectEmpty(cmd *cobra.Command, _ []string) error {
 		list, isList := f.Value.(interface{ GetSlice() []string })
 		hasEmptyItem := isList && (len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), ""))
 		if f.Value.String() == "" || hasEmptyItem {
-			return usageError(fmt.Errorf("--%s is given without a value; leave it out, or see that the variable is set", f.Name))
+			return usageError(fmt.Errorf("--%s must not be empty; omit the flag, or check that your shell variable is set", f.Name))
 		}
 	}
 	return nil
@@ -61,7 +61,7 @@ func collect[F any](visit func(func(F))) (all []F) {
 func rejectUnused(cmd *cobra.Command, why string, names ...string) error {
 	for _, name := range names {
 		if cmd.Flags().Changed(name) {
-			return usageError(fmt.Errorf("--%s has no effect %s; leave one of them out", name, why))
+			return usageError(fmt.Errorf("--%s has no effect %s; omit --%[1]s", name, why))
 		}
 	}
 	return nil
@@ -89,11 +89,11 @@ func checkPositive(flag string, d time.Duration) error {
 // the command in the error message.
 func addConfirmFlags(cmd *cobra.Command, yes *bool, effect string) {
 	var dryRun bool
-	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "change nothing, and show the effect")
-	cmd.Flags().BoolVar(yes, "yes", false, "do it")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would happen without changing anything")
+	cmd.Flags().BoolVar(yes, "yes", false, "confirm the change")
 	beforeRun(cmd, func() error {
 		if dryRun == *yes {
-			return usageError(fmt.Errorf("%s %s: give either --yes to do it, or --dry-run to see its effect", cmd.Name(), effect))
+			return usageError(fmt.Errorf("%q %s; pass either --yes to confirm or --dry-run to preview the change", cmd.CommandPath(), effect))
 		}
 		return nil
 	})
@@ -102,10 +102,10 @@ func addConfirmFlags(cmd *cobra.Command, yes *bool, effect string) {
 // requireYes declares a mandatory --yes flag for a command that has no dry run.
 func requireYes(cmd *cobra.Command, effect string) {
 	var yes bool
-	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change")
 	beforeRun(cmd, func() error {
 		if !yes {
-			return usageError(fmt.Errorf("%s %s: give --yes to do it", cmd.Name(), effect))
+			return usageError(fmt.Errorf("%q %s; pass --yes to confirm", cmd.CommandPath(), effect))
 		}
 		return nil
 	})
@@ -188,8 +188,8 @@ var fieldFlags = map[string]struct{ flag, hint string }{
 	"Cluster":   {flag: "--cluster"},
 	"Peers":     {flag: "--peers"},
 	"Advertise": {flag: "--advertise"},
-	"Bootstrap": {"--bootstrap", "name the --peers to join, or give --bootstrap to create a cluster"},
-	"Listen":    {"--listen", "give --tls-cert, --tls-key and --tls-ca, listen on 127.0.0.1, or give --allow-insecure-network"},
+	"Bootstrap": {"--bootstrap", "use --peers to join a cluster, or --bootstrap to create one"},
+	"Listen":    {"--listen", "enable TLS with --tls-cert, --tls-key and --tls-ca, listen on 127.0.0.1, or pass --allow-insecure-network"},
 }
 
 // withFlagNames rewrites a configuration error so that it names a flag instead of a Go field. text
@@ -221,17 +221,17 @@ type arguments struct {
 }
 
 // declareArgs declares the positional arguments of cmd and their shell completion. Each element of
-// wanted is STREAM, GROUP, MEMBER or RECORD. The parsed values are stored in names.
+// wanted is STREAM, GROUP, CONSUMER or RECORD. The parsed values are stored in names.
 func (a *app) declareArgs(cmd *cobra.Command, names *arguments, wanted ...string) {
 	for _, name := range wanted {
 		cmd.Use += " " + name
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(wanted) {
-			return usageError(fmt.Errorf("%q is one argument too many: %s", args[len(wanted)], cmd.UseLine()))
+			return argumentError(cmd, fmt.Sprintf("unexpected argument %q", args[len(wanted)]))
 		}
 		if len(args) < len(wanted) {
-			return usageError(fmt.Errorf("%s is missing: %s", wanted[len(args)], cmd.UseLine()))
+			return argumentError(cmd, "missing argument "+wanted[len(args)])
 		}
 		return names.parse(args, wanted...)
 	}
@@ -256,7 +256,7 @@ func (n *arguments) parse(args []string, wanted ...string) error {
 			err = keyspace.CheckGroup(arg)
 		case "RECORD":
 			n.record, err = evtid.Parse(arg)
-		case "MEMBER":
+		case "CONSUMER":
 			n.member = arg
 			err = keyspace.CheckMember(arg)
 		}

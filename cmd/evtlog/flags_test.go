@@ -32,7 +32,7 @@ func TestInvalidFlagsAreRejectedBeforeConnecting(t *testing.T) {
 		"replay --from=" + where:                                             "--from",
 		"dead retry --yes --id=" + where:                                     "--id",
 		"dead retry --yes --group=" + where:                                  "--group",
-		"dead ls --to=" + where:                                              "--to",
+		"dead list --to=" + where:                                            "--to",
 		"archive verify --archive=":                                          "--archive",
 		"archive status --nodes=":                                            "--nodes",
 		"archive serve --dir=":                                               "--dir",
@@ -50,12 +50,12 @@ func TestInvalidFlagsAreRejectedBeforeConnecting(t *testing.T) {
 		"archive verify --archive d --timeout 1s":                            "--timeout",
 		"archive serve --dir d --name a --cluster c --bootstrap --non-voter": "--non-voter",
 		"append --timeout 0" + where:                                         "--timeout 0s",
-		"group seek --to oldest --dry-run" + where:                           "GROUP is missing",
-		"group remove-member --yes" + where + " g":                           "MEMBER is missing",
+		"group seek --to oldest --dry-run" + where:                           "missing argument GROUP",
+		"group remove-member --yes" + where + " g":                           "missing argument CONSUMER",
 		"group remove-member --min-idle 0 --yes" + where + " g m":            "--min-idle 0s",
 		"group remove-member --successor a/b --yes" + where + " g m":         "--successor",
 		"group info" + where + " a/b":                                        "group name",
-		"dead ls --group a/b" + where:                                        "--group",
+		"dead list --group a/b" + where:                                      "--group",
 		"archive recover --yes":                                              "--dir, --name and --cluster",
 		"help nonsense":                                                      "nonsense",
 		"help stream nonsense":                                               "nonsense",
@@ -96,7 +96,7 @@ func TestErrorsNameFlags(t *testing.T) {
 		"archive serve":                            "--dir",
 		"archive serve --dir " + dir:               "--name",
 		"archive serve --dir " + dir + " --name a": "--cluster",
-		node: "name the --peers to join, or give --bootstrap",
+		node: "Use --peers to join a cluster, or --bootstrap",
 		node + " --bootstrap --listen 0.0.0.0:7461":                     "--allow-insecure-network",
 		node + " --bootstrap --peers nowhere":                           "--peers",
 		node + " --bootstrap --advertise nowhere":                       "--advertise",
@@ -116,8 +116,8 @@ func TestUnknownFlagErrorIncludesAdvice(t *testing.T) {
 	t.Parallel()
 	o := operator{t: t}
 	o.run("group pause shop/orders mail --yes", false, "needs no confirmation")
-	o.run("group pause shop/orders mail --dry-run", false, `see "evtlog group pause --help"`)
-	o.run("group rm shop/orders mail --yes", false, `see "evtlog group --help"`)
+	o.run("group pause shop/orders mail --dry-run", false, `Run "evtlog group pause --help"`)
+	o.run("group rm shop/orders mail --yes", false, `Did you mean "delete"?`)
 }
 
 // A flag whose variable is never read would be accepted and do nothing.
@@ -301,15 +301,15 @@ func TestKeyFlags(t *testing.T) {
 		{"append --key-from c", `{"c":""}`, 1, 0, "1 to 256 bytes"},
 		{"append --key-from [after.id,before.id].0 --key-optional", `{"after":null,"before":{"id":"eve"}}` + "\n{}\n" + `{"after":{"id":null}}`, 0, 3, ""},
 		{"append --key-from c --key-optional", `{"c":{}}`, 1, 0, "not a string or a number"},
-		{"append --key-optional", "1", 2, 0, "needs --key-from"},
+		{"append --key-optional", "1", 2, 0, "requires --key-from"},
 		{"replay --key eve", "", 0, 1, ""},
 		{"append --key ada --records", `{"key":"bob"}`, 1, 0, `"bob"`},
 		{"append --key ada --key-from c", "1", 2, 0, "--key-from"},
 		{"replay --key ada", "", 0, 3, `"key":"ada","data":2`},
 		{"replay --key 12345678901234567891", "", 0, 1, ""},
 		{"replay --key bob", "", 0, 0, ""},
-		{"dead ls -o jsonl --key ada", "", 0, 1, ""},
-		{"dead ls -o jsonl --key bob", "", 0, 0, ""},
+		{"dead list -o jsonl --key ada", "", 0, 1, ""},
+		{"dead list -o jsonl --key bob", "", 0, 0, ""},
 		{"tail --key " + strings.Repeat("k", 257), "", 2, 0, "1 to 256 bytes"},
 	} {
 		code, out, stderr := cli(t, step.in, append(strings.Fields(step.args), "--redis", srv.URL(), "q/s")...)
@@ -321,5 +321,5 @@ func TestKeyFlags(t *testing.T) {
 
 func TestCompactIgnoresArchiveVariable(t *testing.T) {
 	t.Setenv("EVTLOG_ARCHIVE", damagedArchive(t))
-	wantExit(t, exitUsage, "give one of", "", "archive", "compact", "--yes")
+	wantExit(t, exitUsage, "no archive file specified", "", "archive", "compact", "--yes")
 }

@@ -18,23 +18,29 @@ import (
 )
 
 func (a *app) groupCommand() *cobra.Command {
-	return parentCommand("group", "Inspect groups, or pause, move or delete one",
+	return parentCommand("group", "Inspect, pause, move or delete consumer groups",
 		a.groupListCommand(), a.groupInfoCommand(),
 		a.groupPauseCommand(), a.groupResumeCommand(),
 		a.groupSeekCommand(), a.groupRemoveMemberCommand(), a.groupDeleteCommand())
 }
 
 // lagHelp is the help text for the LAG and BEHIND columns.
-const lagHelp = "LAG counts the records that a group has not finished, and BEHIND is the age of the\n" +
-	"oldest. Both are counted from the records themselves; a lower bound is marked\n" +
-	"\"at least\", and a line says why. If part of it was archived and trimmed, --server,\n" +
-	"--data, --archive or --nodes is needed to count it."
+const lagHelp = `LAG is the number of records that the group has not finished processing, and BEHIND is
+the age of the oldest such record. PENDING counts the records that were delivered but
+not yet acknowledged.
+
+If evtlog cannot count every record, the lag is marked "at least", and a note explains
+why. To count records that were trimmed from Redis, the command needs access to the
+archive through --server, --data, --archive or --nodes.`
 
 func (a *app) groupListCommand() *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
-		Use: "ls", Short: "List the groups of a stream with position, lag and pending records", Long: lagHelp,
-		Example: "  evtlog group ls shop/orders",
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the consumer groups of a stream",
+		Long:    "List the consumer groups of a stream with their positions, lag and consumers.\n\n" + lagHelp,
+		Example: "  evtlog group list shop/orders --data events",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			groups, err := execute(cmd.Context(), a, operation.ListGroups{Stream: names.stream})
 			if err != nil {
@@ -45,7 +51,7 @@ func (a *app) groupListCommand() *cobra.Command {
 	}
 	a.declareArgs(cmd, &names, "STREAM")
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "count in")
+	a.archive.addFlags(cmd, "count older records in")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
@@ -53,8 +59,10 @@ func (a *app) groupListCommand() *cobra.Command {
 func (a *app) groupInfoCommand() *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
-		Use: "info", Short: "Show the position, lag and members of a group", Long: lagHelp,
-		Example: "  evtlog group info shop/orders mail",
+		Use: "info", Short: "Show the position, lag and consumers of a group",
+		Long: "Show the position, lag and consumers of one consumer group.\n\n" + lagHelp,
+		Example: `  # With a consumer group named mail:
+  evtlog group info shop/orders mail --data events`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			g, err := execute(cmd.Context(), a, operation.DescribeGroup{Stream: names.stream, Group: names.group})
 			if err != nil {
@@ -65,12 +73,12 @@ func (a *app) groupInfoCommand() *cobra.Command {
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "count in")
+	a.archive.addFlags(cmd, "count older records in")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// groupView is a group as "group ls" and "group info" show it.
+// groupView is a group as "group list" and "group info" show it.
 type groupView struct {
 	Group         string   `json:"group"`
 	Pending       int64    `json:"pending"`
@@ -139,7 +147,7 @@ func viewGroup(g operation.Group) groupView {
 
 // showGroups prints v as JSON, or the groups as a table.
 func (a *app) showGroups(stream evtlog.StreamName, v any, groups ...operation.Group) error {
-	err := a.printList(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
+	err := a.printList(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tCONSUMERS", func(w io.Writer) {
 		for _, g := range mapSlice(groups, viewGroup) {
 			behind := time.Duration(g.Lag.BehindMS) * time.Millisecond
 			lag := fmt.Sprint(g.Lag.Records)
@@ -168,10 +176,10 @@ func (a *app) showGroups(stream evtlog.StreamName, v any, groups ...operation.Gr
 // inexact.
 func (a *app) explainGroup(stream string, g operation.Group) {
 	if g.Delay > 0 {
-		fmt.Fprintf(a.stdout, "%s: %s, and are no part of the lag\n", g.Group, doctor.DelayText(g.Lag))
+		fmt.Fprintf(a.stdout, "%s: %s (not counted as lag)\n", g.Group, doctor.DelayText(g.Lag))
 	}
 	if g.NotDueWhy != "" {
-		fmt.Fprintf(a.stdout, "waiting records of %s: %s\n", g.Group, g.NotDueWhy)
+		fmt.Fprintf(a.stdout, "delayed records of %s: %s\n", g.Group, g.NotDueWhy)
 	}
 	if g.Why != "" {
 		fmt.Fprintf(a.stdout, "lag of %s: %s\n", g.Group, g.Why)
@@ -195,14 +203,22 @@ func (a *app) groupSeekCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "seek",
-		Short: "Move a group to an id or a time",
-		Long: "After the move the group gets the records after the id or from the time on,\n" +
-			"archived ones included. It forgets its pending records: those after the new position\n" +
-			"are delivered again, the others are not. --dry-run changes nothing and says how many\n" +
-			"records would be skipped or delivered again. If some of them have left Redis, the\n" +
-			"numbers are exact only with --server, --data, --archive or --nodes.\n\n" +
-			"Stop or pause the members of the group first, in every process.",
-		Example: "  evtlog group seek shop/orders mail --to yesterday --dry-run",
+		Short: "Move a consumer group to an ID or a time",
+		Long: `Change a group's position in order to skip records or to process them again. The group
+resumes after the given ID or at the given time, and reads from the archive if
+necessary. Pause the group or stop all of its consumers first.
+
+Seeking clears the group's pending records. Those after the new position are
+redelivered, and the others are skipped.
+
+Use --dry-run to see how many records would be skipped or redelivered. If some of the
+records were trimmed from Redis, exact counts require --server, --data, --archive or
+--nodes.`,
+		Example: `  # With a consumer group named mail:
+  evtlog group seek shop/orders mail --data events --to yesterday --dry-run
+  evtlog group pause shop/orders mail --data events
+  evtlog group seek shop/orders mail --data events --to yesterday --yes
+  evtlog group resume shop/orders mail --data events`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			to, err := timearg.Position(position, time.Now())
 			if err != nil {
@@ -216,9 +232,9 @@ func (a *app) groupSeekCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	cmd.Flags().StringVar(&position, "to", "", "oldest, end, or "+timearg.Help)
+	cmd.Flags().StringVar(&position, "to", "", "new `position` (required): oldest, end, "+timearg.Help)
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "count in")
+	a.archive.addFlags(cmd, "count older records in")
 	addConfirmFlags(cmd, &yes, "skips or redelivers records")
 	a.addOutputFlag(cmd, "table")
 	return cmd
@@ -244,7 +260,7 @@ func (a *app) showSeek(group string, r runtime.SeekReport) error {
 	atLeast := ""
 	if !r.Exact {
 		atLeast = "at least "
-		fmt.Fprintln(a.stderr, "part of the records was archived and trimmed; to count them as well, "+doctor.CountInArchive)
+		a.notify("the counts exclude records that were trimmed from Redis; %s", doctor.CountInArchive)
 	}
 	return a.printObject(v, [][2]string{
 		{"group", v.Group},
@@ -252,7 +268,7 @@ func (a *app) showSeek(group string, r runtime.SeekReport) error {
 		{"to", positionText(v.To)},
 		{"skipped", fmt.Sprint(atLeast, v.Skipped)},
 		{"redelivered", fmt.Sprint(atLeast, v.Redelivered)},
-		{"pending, forgotten", fmt.Sprint(v.Pending)},
+		{"pending cleared", fmt.Sprint(v.Pending)},
 		{"dry run", fmt.Sprint(v.DryRun)},
 	})
 }
@@ -266,19 +282,21 @@ func positionText(id evtid.ID) string {
 }
 
 func (a *app) groupPauseCommand() *cobra.Command {
-	return a.pauseCommand("pause", "Pause a group in every process", true,
-		"Members finish the records that they are handling, and take no new ones until \"group\n"+
-			"resume\". They notice it within a second. Members that other programs run do not.")
+	return a.pauseCommand("pause", "Pause a consumer group in all processes", true,
+		`Stop delivering records to a group until you run "evtlog group resume". Consumers notice
+the pause within a second, and finish the records that they are already handling. Other
+Redis clients that read the group without evtlog ignore the pause.`)
 }
 
 func (a *app) groupResumeCommand() *cobra.Command {
-	return a.pauseCommand("resume", "End the pause of a group", false, "")
+	return a.pauseCommand("resume", "Resume a paused consumer group", false, "")
 }
 
 func (a *app) pauseCommand(use, short string, paused bool, long string) *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
-		Use: use, Short: short, Long: long, Example: "  evtlog group " + use + " shop/orders mail",
+		Use: use, Short: short, Long: long,
+		Example: "  # With a consumer group named mail:\n  evtlog group " + use + " shop/orders mail --data events",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := execute(cmd.Context(), a, operation.SetPaused{Stream: names.stream, Group: names.group, Paused: paused}); err != nil {
 				return err
@@ -302,10 +320,12 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "remove-member",
-		Short: "Remove a member from a group, and transfer its pending records",
-		Long: "Its pending records go to another member. A member that has worked on a record\n" +
-			"within --min-idle is not removed: stop it first.",
-		Example: "  evtlog group remove-member shop/orders mail mail-3 --yes",
+		Short: "Remove a consumer from a group and reassign its pending records",
+		Long: `Remove a consumer that will not return, and transfer its pending records to another
+consumer in the group. Stop the consumer first: the command fails if the consumer has
+worked on a record within --min-idle.`,
+		Example: `  # With a stopped consumer named mail-3:
+  evtlog group remove-member shop/orders mail mail-3 --data events --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := errors.Join(checkName("successor", successor, keyspace.CheckMember), checkPositive("min-idle", minIdle)); err != nil {
 				return err
@@ -321,10 +341,10 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 			})
 		},
 	}
-	a.declareArgs(cmd, &names, "STREAM", "GROUP", "MEMBER")
-	cmd.Flags().StringVar(&successor, "successor", "", "the member that gets the pending records (default: the one active last)")
-	cmd.Flags().DurationVar(&minIdle, "min-idle", 30*time.Second, "how long its pending records must have been idle; give the MinIdle of the group's members")
-	requireYes(cmd, "changes the group")
+	a.declareArgs(cmd, &names, "STREAM", "GROUP", "CONSUMER")
+	cmd.Flags().StringVar(&successor, "successor", "", "`consumer` that receives the pending records (default: the most recently active)")
+	cmd.Flags().DurationVar(&minIdle, "min-idle", 30*time.Second, "minimum idle time of the pending records, which should match the group's MinIdle")
+	requireYes(cmd, "reassigns the consumer's pending records")
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd
@@ -336,12 +356,18 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 		yes   bool
 	)
 	cmd := &cobra.Command{
-		Use:   "delete",
-		Short: "Delete a group with its position and its pending records",
-		Long: "Prints the group as it was. Records and dead letters stay. Stop the members first:\n" +
-			"a running one creates the group again. The server that deletes the group ends its own\n" +
-			"pushes to it, until its next start.",
-		Example: "  evtlog group delete shop/orders mail --dry-run\n  evtlog group delete shop/orders mail --yes",
+		Use:        "delete",
+		SuggestFor: []string{"rm"},
+		Short:      "Delete a consumer group",
+		Long: `Delete a group's position and its list of pending records, and print the group's last
+state. The stream's records and dead letters are not affected.
+
+Stop the group's consumers first, because a running consumer recreates the group. A
+server that executes this command stops its own push deliveries for the group until the
+server restarts.`,
+		Example: `  # With a consumer group named mail:
+  evtlog group delete shop/orders mail --data events --dry-run
+  evtlog group delete shop/orders mail --data events --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			g, err := execute(cmd.Context(), a, operation.DeleteGroup{Stream: names.stream, Group: names.group, DryRun: !yes})
 			if err != nil {
@@ -354,7 +380,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	addConfirmFlags(cmd, &yes, "removes the group")
+	addConfirmFlags(cmd, &yes, "discards the group's position")
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd

@@ -73,7 +73,7 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	os.Remove(file)
 	o.run("restore --dry-run", true, " 900 ")
 	o.run("replay cm/feed", false, "no such file")
-	o.run("restore --yes", true, "Redis does not know")
+	o.run("restore --yes", true, "unknown (records after the last upload")
 	o.run("stream delete cm/feed --dry-run", true, "would delete")
 	o.records(900)
 	o.run("stream delete cm/feed --yes", true, "deleted")
@@ -120,7 +120,7 @@ func TestRestoreDistrustsWatermarkOfNewArchive(t *testing.T) {
 	beginAgain()
 	o.run("erase cm/feed other --yes", true, "0 records") // it uploads
 	beginAgain()
-	o.run("restore --yes", true, "Redis does not know")
+	o.run("restore --yes", true, "unknown (records after the last upload")
 	o.records(2)
 	operator{t, o.flags[:4]}.run("stream delete cm/feed --dry-run", true, "no --bucket")
 }
@@ -228,7 +228,7 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 	empty.run("replay cm/feed", false, "not in the bucket")
 	empty.run("erase cm/feed ada --yes", false, "not in the bucket")
 	empty.run("restore --yes", false, "name the streams")
-	empty.run("restore cm/other --yes", false, "check --bucket")
+	empty.run("restore cm/other --yes", false, "Check --from and --bucket")
 	empty.run("restore cm/feed --yes", true, "up to")
 	empty.run("replay cm/feed", false, "missing when the archive was restored")
 }

@@ -180,7 +180,7 @@ func TestAppendRejectsInvalidLines(t *testing.T) {
 		{name: "not UTF-8", in: "1\n\"Jos\xe9\"\n2\n", want: "line 2: invalid UTF-8 at byte 5"},
 		{name: "two values", in: "1\n{} {}\n", want: "line 2: invalid JSON at byte 4"},
 		{name: "broken off", in: "{\"a\":\"1\"}\n{\"a\":\"2\"", want: "line 2"},
-		{name: "too long", in: "{\"a\":\"1\"}\n{\"a\":\"" + strings.Repeat("x", 9<<20) + "\"}\n", want: "line 2: it is longer than a record"},
+		{name: "too long", in: "{\"a\":\"1\"}\n{\"a\":\"" + strings.Repeat("x", 9<<20) + "\"}\n", want: "line 2: the line exceeds the record size limit"},
 		{name: "too large", in: "{\"a\":\"1\"}\n{\"a\":\"" + strings.Repeat("x", 1<<20) + "\"}\n", want: "line 2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -211,7 +211,7 @@ func TestExitCodes(t *testing.T) {
 	}{
 		{exitOK, []string{"version"}, ""},
 		{exitOK, []string{"help", "exit-codes"}, ""},
-		{exitUsage, []string{"replay"}, "STREAM is missing"},
+		{exitUsage, []string{"replay"}, "missing argument STREAM"},
 		{exitUsage, []string{"nonsense"}, "nonsense"},
 		{exitUsage, at("replay", "a b/s"), "a b"},
 		{exitUsage, at("replay", "q/s:x"), "s:x"},
@@ -223,7 +223,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, at("append", "q/s", "--timeout", "-3s"), "-3s"},
 		{exitUsage, at("stream info", "emq:q"), "queue/name"},
 		{exitNotFound, at("replay", "q/absent"), "absent"},
-		{exitNotFound, at("group ls", "q/absent"), "absent"},
+		{exitNotFound, at("group list", "q/absent"), "absent"},
 		{exitNotFound, at("stream info", "q/absent"), "absent"},
 		{exitNotFound, at("group info", "q/absent", "g"), "absent"},
 		{exitFailed, at("stream info", "q/string"), "string"},
@@ -296,7 +296,7 @@ func TestStreamInfo(t *testing.T) {
 	if stream.RedisRecords != 2 || stream.Groups != 1 || stream.Last != stream.Newest || !stream.Oldest.Less(stream.Newest) || stream.Watermark != (evtid.ID{}) {
 		t.Errorf("stream info: %s", out)
 	}
-	code, out, stderr = cli(t, "", append([]string{"group", "ls", "-o", "json"}, where...)...)
+	code, out, stderr = cli(t, "", append([]string{"group", "list", "-o", "json"}, where...)...)
 	var groups []groupView
 	if err := json.Unmarshal([]byte(out), &groups); code != exitOK || err != nil {
 		t.Fatalf("exit %d, %v: %s", code, err, stderr)
@@ -304,7 +304,7 @@ func TestStreamInfo(t *testing.T) {
 	if len(groups) != 1 || groups[0].Pending != 1 || groups[0].LastDelivered != stream.Oldest || len(groups[0].Members) != 1 {
 		t.Errorf("group info: %s", out)
 	}
-	for _, command := range [][]string{{"stream", "info"}, {"group", "ls"}} {
+	for _, command := range [][]string{{"stream", "info"}, {"group", "list"}} {
 		if code, out, _ := cli(t, "", append(command, where...)...); code != exitOK || !strings.Contains(out, stream.Oldest.String()) {
 			t.Errorf("%v as a table: exit %d: %s", command, code, out)
 		}
@@ -345,7 +345,7 @@ func TestEachExitCode(t *testing.T) {
 		exitFailed:      "append q/s", // the line is not JSON
 		exitUsage:       "append",
 		exitNotFound:    "stream info q/absent",
-		exitUnavailable: "stream ls --redis redis://" + redistest.FreeAddr(t),
+		exitUnavailable: "stream list --redis redis://" + redistest.FreeAddr(t),
 		exitNotAppended: "append q/full",
 		exitIntegrity:   "archive verify --archive " + damagedArchive(t),
 		exitTimeout:     "archive verify --timeout 100ms --nodes " + stopped.Addr,
@@ -401,7 +401,7 @@ func TestCommonMistakesIncludeAdvice(t *testing.T) {
 		code       int
 	}{
 		{"dead retry orders --group mial --yes --redis " + trimmed.URL(), "mial", exitNotFound},
-		{"stream ls --redis " + node.URL(), "redis-cli --cluster create", exitUnavailable},
+		{"stream list --redis " + node.URL(), "redis-cli --cluster create", exitUnavailable},
 		{"replay orders --from 1h --redis " + trimmed.URL(), "--server, --data, --archive", exitFailed},
 	} {
 		if code, _, stderr := cli(t, "", strings.Fields(c.line)...); code != c.code || !strings.Contains(stderr, c.want) {
@@ -415,7 +415,7 @@ func TestOnlyTheDefaultRedisIsExplained(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]bool{"": true, "redis://named": false} {
 		err := (&app{redisURL: url}).explainDefaultRedis(evtlog.ErrUnavailable)
-		if strings.Contains(err.Error(), "EVTLOG_REDIS_URL") != want || exitCode(t.Context(), err) != exitUnavailable {
+		if strings.Contains(err.Error(), "--redis URL") != want || exitCode(t.Context(), err) != exitUnavailable {
 			t.Errorf("with the URL %q: %v", url, err)
 		}
 	}

@@ -45,18 +45,28 @@ func (a *app) archiveServeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run an archive node",
-		Long: "Runs one node of a replicated archive until SIGINT or SIGTERM; it then transfers\n" +
-			"the leadership. A second signal ends it immediately.\n\n" +
-			"The first node of a new cluster is given --bootstrap; the others are given --peers,\n" +
-			"through which they join: first without a vote, then with one once they have caught\n" +
-			"up. A changed certificate is used without a restart.\n\n" +
-			"A node whose files are damaged keeps them, ends with exit code 6, and prints the\n" +
-			"commands that bring it back.\n\n" +
-			"Clients need $" + tokenVariable + " to append and $" + adminVariable + "\nto remove a node or transfer the leadership, if the node has them.\nWithout TLS a node listens on this host only.",
+		Long: `Run one node of an archive cluster, which replicates the archive with Raft. Start the
+first node with --bootstrap, and the other nodes with --peers. A new node joins as a
+non-voter, and becomes a voter once it has caught up.
+
+Without TLS, a node listens only on a loopback address unless you pass
+--allow-insecure-network. Renewed certificates are loaded automatically. Set
+EVTLOG_ARCHIVE_TOKEN to require a token for appends, and EVTLOG_ARCHIVE_ADMIN_TOKEN to
+require one for removing nodes and transferring leadership.
+
+On SIGINT or SIGTERM, the node hands over leadership and shuts down. A second signal
+stops the node immediately. If the node finds that its files are corrupt, it keeps the
+files, prints recovery instructions, and exits with code 6.`,
+		Example: `  # In a separate terminal for each node:
+  evtlog archive serve --cluster shop --name a --dir node-a --bootstrap
+  evtlog archive serve --cluster shop --name b --dir node-b \
+    --listen 127.0.0.1:7462 --peers 127.0.0.1:7461
+  evtlog archive serve --cluster shop --name c --dir node-c \
+    --listen 127.0.0.1:7463 --peers 127.0.0.1:7461`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Bootstrap && cfg.NonVoter {
-				return usageError(errors.New("--bootstrap and --non-voter contradict each other: the first node of a cluster has a vote"))
+				return usageError(errors.New("--bootstrap and --non-voter cannot be used together, because the first node of a cluster must be a voter"))
 			}
 			var err error
 			cfg.TLS, err = secure.files()
@@ -68,17 +78,17 @@ func (a *app) archiveServeCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&cfg.Dir, "dir", "", "directory of the node, on a local disk")
-	f.StringVar(&cfg.Name, "name", "", "name of the node within the cluster")
-	f.StringVar(&cfg.Cluster, "cluster", "", "name of the cluster")
-	f.StringVar(&cfg.Listen, "listen", "127.0.0.1:7461", "address to listen on")
-	f.StringVar(&cfg.Advertise, "advertise", "", "address that nodes and clients dial (default: --listen)")
-	f.StringSliceVar(&cfg.Peers, "peers", nil, "addresses of other nodes, comma separated")
-	f.BoolVar(&cfg.NonVoter, "non-voter", false, "hold a copy and serve reads without a vote")
-	f.BoolVar(&cfg.AllowInsecureNetwork, "allow-insecure-network", false, "listen beyond this host without TLS")
-	f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "create the cluster if none of --peers knows it")
+	f.StringVar(&cfg.Dir, "dir", "", "`directory` for the node's files, on a local disk (required)")
+	f.StringVar(&cfg.Name, "name", "", "unique `name` of the node in the cluster (required)")
+	f.StringVar(&cfg.Cluster, "cluster", "", "`name` of the archive cluster (required)")
+	f.StringVar(&cfg.Listen, "listen", "127.0.0.1:7461", "`address` to listen on")
+	f.StringVar(&cfg.Advertise, "advertise", "", "`address` at which other nodes and clients reach this node (default: --listen)")
+	f.StringSliceVar(&cfg.Peers, "peers", nil, "comma-separated `addresses` of other nodes in the cluster")
+	f.BoolVar(&cfg.NonVoter, "non-voter", false, "replicate the archive and serve reads without voting in Raft")
+	f.BoolVar(&cfg.AllowInsecureNetwork, "allow-insecure-network", false, "allow listening on a non-loopback address without TLS")
+	f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "create the cluster unless one of --peers already belongs to it")
 	secure.addFlags(cmd)
-	f.StringVar(&secure.ClientCA, "tls-client-ca", "", "file of the authority that signs the clients' certificates (default: --tls-ca)")
+	f.StringVar(&secure.ClientCA, "tls-client-ca", "", "PEM `file` of the CA that signs client certificates (default: --tls-ca)")
 	return cmd
 }
 
@@ -117,14 +127,14 @@ type clusterFlags struct {
 // addFlags declares the flags of a command that manages the cluster. --timeout limits the wait for
 // each reply, so the whole command may take longer.
 func (f *clusterFlags) addFlags(cmd *cobra.Command, timeout time.Duration) {
-	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to wait for each reply of the nodes")
+	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "timeout for each request to the archive nodes")
 	f.addNodeFlags(cmd, []string{"127.0.0.1:7461"})
 	beforeRun(cmd, func() error { return f.check("timeout") })
 }
 
 func (f *clusterFlags) addNodeFlags(cmd *cobra.Command, defaultValue []string) {
-	cmd.Flags().StringSliceVar(&f.nodes, "nodes", defaultValue, "addresses of the archive nodes, comma separated")
-	cmd.Flags().StringVar(&f.cluster, "cluster", "", "name of the cluster that the nodes must belong to (default: any)")
+	cmd.Flags().StringSliceVar(&f.nodes, "nodes", defaultValue, "comma-separated `addresses` of archive nodes")
+	cmd.Flags().StringVar(&f.cluster, "cluster", "", "expected `name` of the archive cluster (default: any)")
 	f.tls.addFlags(cmd)
 }
 
@@ -132,7 +142,7 @@ func (f *clusterFlags) addNodeFlags(cmd *cobra.Command, defaultValue []string) {
 func (f *clusterFlags) check(timeoutFlag string) error {
 	for _, address := range f.nodes {
 		if replicaapi.CheckHostPort(address) != nil {
-			return usageError(fmt.Errorf("--nodes %q is not the host:port of a node", address))
+			return usageError(fmt.Errorf("invalid --nodes %q; use host:port, such as archive-1:7461", address))
 		}
 	}
 	return checkPositive(timeoutFlag, f.timeout)
@@ -189,16 +199,16 @@ const (
 type tlsFlags struct{ client.TLS }
 
 func (f *tlsFlags) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.Cert, "tls-cert", "", "certificate file (PEM), for mutual TLS")
-	cmd.Flags().StringVar(&f.Key, "tls-key", "", "key file (PEM)")
-	cmd.Flags().StringVar(&f.CA, "tls-ca", "", "file of the authority that signs the nodes' certificates (PEM)")
+	cmd.Flags().StringVar(&f.Cert, "tls-cert", "", "PEM certificate `file` for mutual TLS with archive nodes")
+	cmd.Flags().StringVar(&f.Key, "tls-key", "", "PEM private key `file` for --tls-cert")
+	cmd.Flags().StringVar(&f.CA, "tls-ca", "", "PEM `file` of the CA that signs the archive nodes' certificates")
 }
 
 func (f *tlsFlags) files() (client.TLS, error) {
 	anySet := f.Cert+f.Key+f.CA+f.ClientCA != ""
 	complete := f.Cert != "" && f.Key != "" && f.CA != ""
 	if anySet && !complete {
-		return client.TLS{}, usageError(errors.New("--tls-cert, --tls-key and --tls-ca go together: give all three, or none"))
+		return client.TLS{}, usageError(errors.New("--tls-cert, --tls-key and --tls-ca must be used together; pass all three flags, or none"))
 	}
 	return f.TLS, nil
 }
@@ -265,9 +275,10 @@ func mostCurrentStatus(nodes []nodeStatus) (best archive.NodeStatus) {
 }
 
 func (a *app) archiveStatusCommand() *cobra.Command {
-	return a.nodesCommand("status", "Show the state of each node, and the archived streams",
-		"Asks the nodes in --nodes, and then the other nodes of their cluster. APPLIED and BEHIND\n"+
-			"LEADER count entries of the replicated log.",
+	return a.nodesCommand("status", "Show the status of the archive nodes and their streams",
+		`Show the Raft state and health of every node in the cluster, followed by the archived
+streams. One reachable address in --nodes is enough to discover the other nodes. APPLIED
+and BEHIND LEADER count Raft log entries, not records.`,
 		func(ctx context.Context, where *clusterFlags, c *client.Client) error {
 			nodes, err := where.fetchStatuses(ctx, c)
 			if err != nil {
@@ -286,7 +297,7 @@ func fetchOtherStatuses(ctx context.Context, c *client.Client, nodes []nodeStatu
 		n := nodeStatus{address: m.Address}
 		n.status, n.err = c.Status(ctx, m.Address)
 		if !n.belongsTo(m) {
-			n.err = fmt.Errorf("%s replies in place of %s", n.status.Member, m.ID)
+			n.err = fmt.Errorf("the address belongs to Raft member %s instead of %s", n.status.Member, m.ID)
 		}
 		others = append(others, n)
 	}
@@ -364,34 +375,35 @@ func (a *app) archiveRemoveCommand() *cobra.Command {
 		node  string
 		force bool
 	)
-	cmd := a.nodesCommand("remove --node NAME", "Take a node out of the cluster",
-		"The node ends by itself within seconds. Its copy of the archive stays on its disk. To\n"+
-			"add it again, empty its directory and start it.",
+	cmd := a.nodesCommand("remove --node NAME", "Remove a node from the archive cluster",
+		`Remove a node from the archive cluster. The node shuts down within seconds, and its copy
+of the archive remains on its disk. To add the node again, empty its directory and start
+the node with --peers.`,
 		func(ctx context.Context, _ *clusterFlags, c *client.Client) error {
 			if node == "" {
-				return usageError(errors.New("--node is needed: the name or member id of the node to remove"))
+				return usageError(errors.New("--node is required; pass the name or Raft member ID of the node to remove"))
 			}
 			if err := c.Remove(ctx, node, force); err != nil {
 				return err
 			}
 			return a.printObject(map[string]string{"removed": node}, [][2]string{{"removed", node}})
 		})
-	cmd.Flags().StringVar(&node, "node", "", "name or member id of the node to remove")
-	requireYes(cmd, "takes the node out of the cluster")
-	cmd.Flags().BoolVar(&force, "force", false, "also if fewer than three voters remain")
+	cmd.Flags().StringVar(&node, "node", "", "`name` or Raft member ID of the node to remove (required)")
+	requireYes(cmd, "removes the node from the cluster")
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if fewer than three voters remain")
 	return cmd
 }
 
 func (a *app) archiveTransferCommand() *cobra.Command {
 	var node string
-	cmd := a.nodesCommand("transfer [--to NAME]", "Transfer the leadership to another node", "", func(ctx context.Context, _ *clusterFlags, c *client.Client) error {
+	cmd := a.nodesCommand("transfer [--to NAME]", "Transfer Raft leadership to another node", "", func(ctx context.Context, _ *clusterFlags, c *client.Client) error {
 		leader, err := c.Transfer(ctx, node)
 		if err != nil {
 			return err
 		}
 		return a.printObject(map[string]string{"leader": replicaapi.Name(leader)}, [][2]string{{"leader", replicaapi.Name(leader)}})
 	})
-	cmd.Flags().StringVar(&node, "to", "", "name or member id of the new leader (default: any node that is up to date)")
+	cmd.Flags().StringVar(&node, "to", "", "`name` or Raft member ID of the new leader (default: any up-to-date node)")
 	return cmd
 }
 
@@ -401,13 +413,18 @@ func (a *app) archiveRecoverCommand() *cobra.Command {
 		yes bool
 	)
 	cmd := &cobra.Command{
-		Use: "recover --dir DIR", Short: "Create a cluster that has lost its majority again, from one node", Args: noArgs,
-		Long: "Stop all nodes of the cluster first. Run it with --dry-run on each remaining node, and\n" +
-			"choose the one with the highest last entry. Records that only the other nodes have\n" +
-			"are lost. Then start this node as usual, and the others with empty directories.",
+		Use: "recover --dir DIR", Short: "Rebuild an archive cluster that has lost its quorum", Args: noArgs,
+		Long: `Create a new cluster from one surviving node after a majority of the nodes has been
+permanently lost. Records that were stored only on the other nodes are lost.
+
+Stop all nodes, run the command with --dry-run on each survivor, and choose the node
+with the highest last entry. Run the command with --yes on that node, and start the node
+as usual. Then start the other nodes with empty directories.`,
+		Example: `  # With an archive cluster:
+  evtlog archive recover --cluster shop --name a --dir node-a --dry-run`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" || cfg.Name == "" || cfg.Cluster == "" {
-				return usageError(errors.New("--dir, --name and --cluster are needed: they name the node whose files are kept"))
+				return usageError(errors.New("--dir, --name and --cluster are required; pass the values that the surviving node was started with"))
 			}
 			if err := errors.Join(checkName("name", cfg.Name, keyspace.CheckGroup), checkName("cluster", cfg.Cluster, keyspace.CheckGroup)); err != nil {
 				return err
@@ -421,11 +438,11 @@ func (a *app) archiveRecoverCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&cfg.Dir, "dir", "", "directory of the node whose files are kept")
-	f.StringVar(&cfg.Name, "name", "", "its name")
-	f.StringVar(&cfg.Cluster, "cluster", "", "name of the cluster")
-	f.StringVar(&cfg.Advertise, "advertise", "127.0.0.1:7461", "address where nodes and clients will reach it")
-	addConfirmFlags(cmd, &yes, "creates the cluster again with this node alone")
+	f.StringVar(&cfg.Dir, "dir", "", "`directory` of the surviving node (required)")
+	f.StringVar(&cfg.Name, "name", "", "`name` of the surviving node (required)")
+	f.StringVar(&cfg.Cluster, "cluster", "", "`name` of the archive cluster (required)")
+	f.StringVar(&cfg.Advertise, "advertise", "127.0.0.1:7461", "`address` at which other nodes and clients will reach this node")
+	addConfirmFlags(cmd, &yes, "replaces the cluster with one that contains only this node")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }

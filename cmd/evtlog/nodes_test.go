@@ -189,7 +189,7 @@ func checkReadsThroughNodes(t *testing.T, nodes []string, w evtid.ID) {
 		t.Errorf("group seek through the nodes: %+v", moved)
 	}
 	var groups []groupView
-	decode(t, &groups, append([]string{"group", "ls"}, where...)...)
+	decode(t, &groups, append([]string{"group", "list"}, where...)...)
 	if len(groups) != 1 || !groups[0].Lag.Exact || groups[0].Lag.Records != 50 {
 		t.Errorf("group info through the nodes: %+v", groups)
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/timearg"
@@ -31,7 +32,7 @@ func (a *app) addOutputFlag(cmd *cobra.Command, defaultValue string, extraFormat
 	format := cmd.Flags().StringP("output", "o", defaultValue, "output format: "+strings.Join(formats, "|"))
 	beforeRun(cmd, func() error {
 		if !slices.Contains(formats, *format) {
-			return usageError(fmt.Errorf("output format %q is unknown here; use one of %s", *format, strings.Join(formats, ", ")))
+			return usageError(fmt.Errorf("invalid output format %q; use one of %s", *format, strings.Join(formats, ", ")))
 		}
 		a.output = *format
 		return nil
@@ -133,11 +134,7 @@ const progressInterval = time.Second
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // table aligns cells that are separated by tabs. At a terminal its headers are bold and its
@@ -244,6 +241,14 @@ func idAndTime(id evtid.ID) string {
 
 // localTime formats a time for a table. --from and --to read it in the same zone.
 func localTime(t time.Time) string { return t.Local().Format(timearg.Layout) }
+
+// quantity formats a count with its noun, as in "1 record" and "2 records".
+func quantity[N int | int64 | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
+}
 
 // outcomeLabel returns done if the change was confirmed with --yes, and planned for a dry run.
 func outcomeLabel(yes bool, done, planned string) string {

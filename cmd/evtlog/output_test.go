@@ -69,7 +69,7 @@ func TestFormats(t *testing.T) {
 			srv.Do("XGROUP", "CREATE", "emq:{q}:stream:"+name, "g"+string(rune('a'+i)), "0")
 			srv.Do("XADD", "emq:{q}:stream:"+name, "9999999999999-"+string(rune('1'+i))+"000000000", "n", "1")
 		}
-		for _, line := range []string{"group ls"} {
+		for _, line := range []string{"group list"} {
 			for _, format := range []string{"json", "jsonl"} {
 				code, out, stderr := cli(t, "", command(line+" -o "+format)...)
 				checkFormat(t, line, format, code, out, stderr, lines)
@@ -123,7 +123,7 @@ func TestOutputSchema(t *testing.T) {
 	})
 	fillStream(t, redis, a.address)
 	var unfinished []pendingView
-	decode(t, &unfinished, "pending", "ls", "q/s")
+	decode(t, &unfinished, "pending", "list", "q/s")
 	pending := unfinished[0].ID.String()
 	backup := filepath.Join(t.TempDir(), "backup")
 	file := filepath.Join(backup, "archive.db")
@@ -139,18 +139,18 @@ func TestOutputSchema(t *testing.T) {
 		{"append", "q/s"},
 		{"replay", "q/s"},
 		{"tail", "q/s --from 1h"},
-		{"stream ls", ""},
+		{"stream list", ""},
 		{"stream info", "q/s"},
-		{"group ls", "q/s"},
+		{"group list", "q/s"},
 		{"group info", "q/s g"},
-		{"pending ls", "q/s"},
+		{"pending list", "q/s"},
 		{"pending retry", "q/s g " + pending},
 		{"pending dead-letter", "q/s g --yes " + pending},
 		{"group remove-member", "q/s g idle --min-idle 1ms --yes"},
 		{"group pause", "q/s g"},
 		{"group seek", "q/s g --to oldest --yes"},
 		{"group resume", "q/s g"},
-		{"dead ls", "q/s"},
+		{"dead list", "q/s"},
 		{"dead retry", "q/s --limit 1 --yes"},
 		{"dead drop", "q/s --limit 1 --yes"},
 		{"group delete", "q/s g --yes"},
@@ -223,7 +223,7 @@ func (w *watchedBuffer) Write(p []byte) (int, error) {
 	return w.Buffer.Write(p)
 }
 
-// leafCommands returns the paths of the commands without subcommands, such as "group ls".
+// leafCommands returns the paths of the commands without subcommands, such as "group list".
 func leafCommands(cmd *cobra.Command) (all []string) {
 	for _, sub := range cmd.Commands() {
 		if sub.Hidden {

@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) pendingCommand() *cobra.Command {
-	return parentCommand("pending", "See why a record is stuck, and retry or dead-letter it now",
+	return parentCommand("pending", "List, retry or dead-letter unacknowledged records",
 		a.pendingListCommand(), a.pendingRetryCommand(), a.pendingDeadLetterCommand())
 }
 
@@ -26,11 +26,16 @@ func (a *app) pendingListCommand() *cobra.Command {
 		list  operation.ListPending
 	)
 	cmd := &cobra.Command{
-		Use:   "ls",
-		Short: "List the records that groups have read and not finished, with their errors",
-		Long: "Each record has its key, its attempts, its next try and its last error. In an ordered\n" +
-			"group, a record may wait for a failed one with the same key; NEXT TRY then names that.",
-		Example: "  evtlog pending ls shop/orders\n  evtlog pending ls shop/orders --group mail --key order-42",
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List pending records and their last errors",
+		Long: `List the records that were delivered to a consumer group but not yet acknowledged. Use
+this command to find out why a record is stuck.
+
+In an ordered group, a record waits until earlier records with the same key have been
+processed. NEXT TRY then shows the ID of the failed record that blocks the key.`,
+		Example: `  evtlog pending list shop/orders --data events
+  evtlog pending list shop/orders --data events --key ada`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkName("group", list.Group, keyspace.CheckGroup); err != nil {
 				return err
@@ -48,15 +53,15 @@ func (a *app) pendingListCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	cmd.Flags().StringVar(&list.Group, "group", "", "only the records of this group")
-	addKeyFlag(cmd, &key, "only the records of this key")
-	cmd.Flags().IntVar(&list.Limit, "limit", 100, "largest number of records of each group, oldest first (0: all)")
+	cmd.Flags().StringVar(&list.Group, "group", "", "list only the records of this consumer `group`")
+	addKeyFlag(cmd, &key, "list only the records with this `key`")
+	cmd.Flags().IntVar(&list.Limit, "limit", 100, "maximum number of records per group, oldest first (0 means no limit)")
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// pendingView is a pending record as "pending ls" prints it.
+// pendingView is a pending record as "pending list" prints it.
 type pendingView struct {
 	recordjson.Record
 	Group     string    `json:"group"`
@@ -109,10 +114,14 @@ func (a *app) pendingRetryCommand() *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
 		Use:   "retry",
-		Short: "Begin the next attempt of a pending record now",
-		Long: "The attempt begins within about two seconds, or once the group is resumed or has a\n" +
-			"member. The command does not wait for it: \"pending ls\" shows the result.",
-		Example: "  evtlog pending retry shop/orders mail EVT0SxCuMvOgPw",
+		Short: "Retry a pending record without waiting for its backoff",
+		Long: `Request the next attempt for a pending record now. RECORD is an ID from "evtlog pending
+list", which also shows the outcome, because this command does not wait for the attempt.
+
+The attempt starts within about two seconds. If the group is paused or has no running
+consumer, the attempt starts when processing resumes.`,
+		Example: `  # With the ID of a pending record:
+  evtlog pending retry shop/orders mail EVT0SxCuMvOgPw --data events`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			record, err := execute(cmd.Context(), a, operation.RetryNow{Stream: names.stream, Group: names.group, Record: names.record})
 			if err != nil {
@@ -133,10 +142,15 @@ func (a *app) pendingDeadLetterCommand() *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
 		Use:   "dead-letter",
-		Short: "Dead-letter a pending record without another attempt, so that its key continues",
-		Long: "Prints the new dead letter; \"dead retry\" brings its record back. A handler that is working on\n" +
-			"the record is cancelled, but may still finish it.",
-		Example: "  evtlog pending dead-letter shop/orders mail EVT0SxCuMvOgPw --yes",
+		Short: "Move a pending record to the dead-letter stream",
+		Long: `Stop retrying a pending record, and print the resulting dead letter. In an ordered
+group, this unblocks later records with the same key. RECORD is an ID from "evtlog
+pending list". You can redeliver the record later with "evtlog dead retry".
+
+If a handler is processing the record, its context is canceled, but the handler may
+still complete its work.`,
+		Example: `  # With the ID of a pending record:
+  evtlog pending dead-letter shop/orders mail EVT0SxCuMvOgPw --data events --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			letter, err := execute(cmd.Context(), a, operation.DeadLetterNow{Stream: names.stream, Group: names.group, Record: names.record})
 			if err != nil {
@@ -146,7 +160,7 @@ func (a *app) pendingDeadLetterCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP", "RECORD")
-	requireYes(cmd, "lets the group continue without the record")
+	requireYes(cmd, "makes the group skip the record")
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd

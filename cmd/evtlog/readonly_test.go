@@ -83,7 +83,7 @@ func TestReadingCommandsNeedNoWriteAccessToABackup(t *testing.T) {
 	s := serveData(t, dir, pushEnv(worker.URL))
 	s.send("?key=ada", "", "7")
 	wait.For(t, "a dead letter", func() bool {
-		return strings.Contains(wantExit(t, exitOK, "", "", "dead", "ls", "shop/orders", "--data", dir), "open")
+		return strings.Contains(wantExit(t, exitOK, "", "", "dead", "list", "shop/orders", "--data", dir), "open")
 	})
 	noError(t, s.end(syscall.SIGTERM))
 	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", backup)
@@ -96,7 +96,7 @@ func TestReadingCommandsNeedNoWriteAccessToABackup(t *testing.T) {
 		"restore --from DIR/archive.db --data DIR --dry-run":            "shop/orders",
 		"replay shop/orders --data DIR":                                 `"data":7`,
 		"doctor --data DIR":                                             "shop/orders/mail",
-		"group ls shop/orders --data DIR":                               "mail",
+		"group list shop/orders --data DIR":                             "mail",
 		"dead retry shop/orders --data DIR --dry-run":                   "",
 		"erase shop/orders ada --data DIR --dry-run":                    "2",
 	})

@@ -70,7 +70,7 @@ func (s *shop) fill(t *testing.T) {
 	}
 	wait.For(t, "a stuck key and two letters", func() bool {
 		var groups []groupView
-		decode(t, &groups, "group", "ls", "shop/orders", "--data", dir)
+		decode(t, &groups, "group", "list", "shop/orders", "--data", dir)
 		if len(groups) != 2 || groups[0].Lag.Records != 0 || groups[1].Lag.Records != 2 {
 			return false
 		}
@@ -103,14 +103,14 @@ func (s *shop) hasMailed(data int) bool {
 
 func (s *shop) pending(t *testing.T) (list []pendingView) {
 	t.Helper()
-	decode(t, &list, "pending", "ls", "shop/orders", "--data", s.dir)
+	decode(t, &list, "pending", "list", "shop/orders", "--data", s.dir)
 	return list
 }
 
 // deadLetters returns the open dead letters.
 func (s *shop) deadLetters(t *testing.T) (list []deadLetterView) {
 	t.Helper()
-	decode(t, &list, "dead", "ls", "shop/orders", "--data", s.dir)
+	decode(t, &list, "dead", "list", "shop/orders", "--data", s.dir)
 	return list
 }
 
@@ -120,7 +120,7 @@ var changingValue = regexp.MustCompile(`"(idle_ms|behind_ms|attempts|failed_at|n
 // state returns the records, groups, pending records and dead letters as text.
 func (s *shop) state(t *testing.T) (state string) {
 	t.Helper()
-	for _, line := range []string{"replay", "group ls", "pending ls", "dead ls --all"} {
+	for _, line := range []string{"replay", "group list", "pending list", "dead list --all"} {
 		state += wantExit(t, exitOK, "", "", append(strings.Fields(line), "shop/orders", "--data", s.dir, "-o", "json")...)
 	}
 	var stream streamView
@@ -155,10 +155,10 @@ func (s *shop) steps(t *testing.T) []step {
 	var audit groupView
 	decode(t, &audit, "group", "info", "shop/orders", "audit", "--data", s.dir)
 	letters, stuck := s.deadLetters(t), s.records[1]
-	const forNodes, alone = "is for archive nodes", "stop the server"
+	const forNodes, alone = "only manages archive nodes", "Stop the server"
 	return []step{
 		{"version", "", "evtlog", standsAlone},
-		{"demo", "", "uses no running server", rejected},
+		{"demo", "", "does not connect to a server", rejected},
 		{"serve", "shop/orders --listen 127.0.0.1:0 --health off", "server", rejected},
 		{"restore", "--yes", alone, rejected},
 		{"archive compact", "--yes", alone, rejected},
@@ -172,12 +172,12 @@ func (s *shop) steps(t *testing.T) []step {
 		{"replay", "shop/orders --key order-2", s.records[3], reads},
 		{"replay", "shop/orders --reverse --key order-42 --limit 1", s.records[2], reads},
 		{"tail", "shop/orders --from 1h", s.records[0], reads},
-		{"stream ls", "", "shop/orders.dead", reads},
+		{"stream list", "", "shop/orders.dead", reads},
 		{"stream info", "shop/orders", s.records[3], reads},
-		{"group ls", "shop/orders", "audit", reads},
+		{"group list", "shop/orders", "audit", reads},
 		{"group info", "shop/orders mail", "mail", reads},
-		{"pending ls", "shop/orders", "account is frozen", reads},
-		{"dead ls", "shop/orders --key order-42", letters[1].ID.String(), reads},
+		{"pending list", "shop/orders", "account is frozen", reads},
+		{"dead list", "shop/orders --key order-42", letters[1].ID.String(), reads},
 		{"dead retry", "shop/orders --dry-run", "open", reads},
 		{"dead drop", "shop/orders --dry-run", "open", reads},
 		{"group seek", "shop/orders audit --to oldest --dry-run", "true", reads},
@@ -197,7 +197,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"group delete", "shop/orders audit --yes", "deleted group", needsAdmin},
 		{"pending retry", "shop/orders mail " + stuck, stuck, needsAdmin},
 		{"pending dead-letter", "shop/orders mail --yes " + stuck, "order-42", needsAdmin},
-		{"stream trim", "shop/orders --keep-last 3 --yes", "trimmed  1 records", needsAdmin},
+		{"stream trim", "shop/orders --keep-last 3 --yes", "trimmed  1 record\n", needsAdmin},
 		{"erase", "shop/orders order-1 --yes", "erased  1 records", needsAdmin},
 		{"stream delete", "shop/orders --yes", "deleted", needsAdmin},
 		{"append", "shop/orders", "EVT", appends},
@@ -312,7 +312,7 @@ func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 	t.Parallel()
 	s := startShop(t, t.TempDir(), nil)
 	stuck, waiting := s.records[1], s.records[2]
-	lines := strings.Split(wantExit(t, exitOK, "", "", "pending", "ls", "shop/orders", "--data", s.dir), "\n")
+	lines := strings.Split(wantExit(t, exitOK, "", "", "pending", "list", "shop/orders", "--data", s.dir), "\n")
 	for i, want := range []string{
 		`^mail +` + stuck + ` .* "order-42" +\d+ +\d{4}-\d\d-\d\d [\d:.]+ +".*account is frozen.*"$`,
 		`^mail +` + waiting + ` .* "order-42" +\d+ +after ` + stuck + ` +-$`,
@@ -321,9 +321,9 @@ func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 			t.Errorf("the line %q is not %s", lines[i+1], want)
 		}
 	}
-	wantExit(t, exitOK, "more than 1 pending", "", "pending", "ls", "shop/orders", "--limit", "1", "--data", s.dir)
-	wantExit(t, exitOK, "[]", "", "pending", "ls", "shop/orders", "--key", "order-1", "-o", "json", "--data", s.dir)
-	wantExit(t, exitNotFound, "mial", "", "pending", "ls", "shop/orders", "--group", "mial", "--data", s.dir)
+	wantExit(t, exitOK, "more than 1 pending", "", "pending", "list", "shop/orders", "--limit", "1", "--data", s.dir)
+	wantExit(t, exitOK, "[]", "", "pending", "list", "shop/orders", "--key", "order-1", "-o", "json", "--data", s.dir)
+	wantExit(t, exitNotFound, "mial", "", "pending", "list", "shop/orders", "--group", "mial", "--data", s.dir)
 
 	var list []doctor.Diagnosis
 	decode(t, &list, "doctor", "--data", s.dir)
@@ -352,14 +352,14 @@ func TestCommandsOpenADirectoryWithoutAServer(t *testing.T) {
 	_ = serveData(t, s.dir, nil).end(syscall.SIGKILL)
 	for _, c := range []step{
 		{"tail", "shop/orders", "no server or program", rejected},
-		{"stream ls", "-o jsonl", `"groups":2`, reads},
+		{"stream list", "-o jsonl", `"groups":2`, reads},
 		{"doctor", "", "group shop/orders/mail", reads},
 		{"group pause", "shop/orders mail", "", needsAdmin},
-		{"group ls", "shop/orders", "mail (paused)", reads},
+		{"group list", "shop/orders", "mail (paused)", reads},
 		{"dead drop", "shop/orders --yes --id " + letters[0].ID.String(), "", needsAdmin},
-		{"dead ls", "shop/orders --all", "dropped", reads},
+		{"dead list", "shop/orders --all", "dropped", reads},
 		{"dead retry", "shop/orders --yes", "", needsAdmin},
-		{"dead ls", "shop/orders --all", "retried", reads},
+		{"dead list", "shop/orders --all", "retried", reads},
 		{"group delete", "shop/orders audit --yes", "", needsAdmin},
 		{"group info", "shop/orders audit", "not found", rejected},
 		{"append", "shop/orders --key new", "EVT", appends},
@@ -386,13 +386,13 @@ func TestRemovalWithoutTokensRequiresAdminSocket(t *testing.T) {
 	}
 	wantExit(t, exitNotFound, "mail", "", "group", "pause", "shop/orders", "mail", "--server", s.url)
 	wantExit(t, exitNotFound, "served", "", "stream", "info", "shop/old", "--server", s.url)
-	if out := wantExit(t, exitOK, "shop/orders", "", "stream", "ls", "--server", s.url); strings.Contains(out, "shop/old") {
+	if out := wantExit(t, exitOK, "shop/orders", "", "stream", "list", "--server", s.url); strings.Contains(out, "shop/old") {
 		t.Errorf("the port lists a stream that is not served: %s", out)
 	}
-	wantExit(t, exitOK, "shop/old", "", "stream", "ls", "--data", dir)
+	wantExit(t, exitOK, "shop/old", "", "stream", "list", "--data", dir)
 	wantExit(t, exitOK, `"data":1`, "", "replay", "shop/old", "--data", dir)
 	wantExit(t, exitNotFound, "served", "", "replay", "shop/old", "--reverse", "--server", s.url)
-	wantExit(t, exitUsage, "in-process Redis", "", "stream", "ls", "--data", dir, "--redis", "redis://127.0.0.1:1")
+	wantExit(t, exitUsage, "in-process Redis", "", "stream", "list", "--data", dir, "--redis", "redis://127.0.0.1:1")
 	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
 	wantExit(t, exitOK, "would erase  1 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)
 	wantExit(t, exitOK, "deleted", "", "stream", "delete", "shop/old", "--yes", "--data", dir)
@@ -444,7 +444,7 @@ func TestCommandsThroughAServerWithNodes(t *testing.T) {
 	t.Setenv("EVTLOG_SERVER", startServer(t, redistest.Start(t, "--appendonly", "yes"), server.Archive{Nodes: []string{node.address}, Bucket: t.TempDir()}))
 	wantExit(t, exitOK, "", "1\n2\n", "append", "shop/orders", "--key", "ada")
 	wantExit(t, exitUsage, "leave out --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
-	wantExit(t, exitOK, "trimmed  1 records", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
+	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
 	wantExit(t, exitOK, `"archive_records": 2`, "", "stream", "info", "shop/orders", "-o", "json")
 	wantExit(t, exitOK, "erased  2 records", "", "erase", "shop/orders", "ada", "--yes")
 	var list []doctor.Diagnosis
@@ -462,7 +462,7 @@ func TestCommandsThroughAServerWithoutAnArchive(t *testing.T) {
 	t.Setenv("EVTLOG_SERVER", startServer(t, redis, server.Archive{}))
 	wantExit(t, exitOK, "", "1\n2\n", "append", "shop/orders")
 	wantExit(t, exitUsage, "give --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
-	wantExit(t, exitOK, "trimmed  1 records", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
+	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
 	redis.Kill()
 	wantExit(t, exitUnavailable, "redis  failed", "", "doctor")
 }

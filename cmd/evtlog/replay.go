@@ -19,6 +19,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
+const missingArchiveRemedy = "specify the archive with --server, --data, --archive or --nodes, or start at a later record with --from"
+
 func (a *app) replayCommand() *cobra.Command {
 	var (
 		names         arguments
@@ -26,12 +28,18 @@ func (a *app) replayCommand() *cobra.Command {
 		w             evtlog.Window
 	)
 	cmd := &cobra.Command{
-		Use:   "replay",
-		Short: "Print the records of a stream, or those of a stretch of time",
-		Long: "Prints the records from --from to --to, the oldest first. Both ends are included. Records\n" +
-			"that have left Redis come from the archive of --server, --data, --archive or --nodes.\n\n" +
-			"--from and --to take " + timearg.Help + ".",
-		Example: "  evtlog replay shop/orders --from 5m\n  evtlog replay shop/orders --from yesterday --to today --nodes archive-1:7461",
+		Use:        "replay",
+		SuggestFor: []string{"read"},
+		Short:      "Print the stored records of a stream",
+		Long: `Print the records of a stream, oldest first. Records that were trimmed from Redis are
+read from the archive, which requires --server, --data, --archive or --nodes.
+
+Use --from and --to to select an inclusive range. Each flag accepts a record ID, an age
+(90s, 5m, 2h, 7d), a date, a local time ("2026-01-02 15:04"), an RFC 3339 timestamp, or
+one of the words now, today and yesterday.`,
+		Example: `  evtlog replay shop/orders --data events
+  evtlog replay shop/orders --data events --key ada --from 2h
+  evtlog replay shop/orders --server http://127.0.0.1:4437 --reverse --limit 10 -o table`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := parseWindow(&w, from, to); err != nil {
 				return usageError(err)
@@ -46,18 +54,18 @@ func (a *app) replayCommand() *cobra.Command {
 				err := a.replay(cmd.Context(), newDirectLog(s, key), w)
 				missing := errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap)
 				if s.Admin().Archive() == nil && missing {
-					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
+					return withRemedy(err, missingArchiveRemedy)
 				}
 				return err
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	cmd.Flags().StringVar(&from, "from", "", "first time or id (default: the oldest record)")
-	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
-	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
-	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
-	addKeyFlag(cmd, &key, "only the records of this key")
+	cmd.Flags().StringVar(&from, "from", "", "start at this `time` or ID (default: the oldest record)")
+	cmd.Flags().StringVar(&to, "to", "", "end at this `time` or ID (default: the newest record)")
+	cmd.Flags().IntVar(&w.Limit, "limit", 0, "maximum number of records (0 means no limit)")
+	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "print the newest record first")
+	addKeyFlag(cmd, &key, "print only the records with this `key`")
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "read older records from")
 	a.addOutputFlag(cmd, "jsonl", "id")
@@ -150,10 +158,15 @@ func (a *app) tailCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tail",
 		Short: "Print records as they are appended",
-		Long: "Prints new records, or those from --from on, until it is interrupted. It reconnects\n" +
-			"by itself. Records that are gone before they could be read are named on standard\n" +
-			"error. If the next records are only in an archive that no flag names, it ends.",
-		Example: "  evtlog tail shop/orders\n  evtlog tail shop/orders --from 5m -o jsonl | jq .data",
+		Long: `Print new records until you press Ctrl-C. With --from, the command first prints the
+stored records from that point on. With --data, a server or an embedded program must be
+running on the directory.
+
+The command reconnects automatically, and reports on standard error any records that
+were removed before they could be read. It fails if the next records were trimmed from
+Redis and you did not specify their archive.`,
+		Example: `  evtlog tail shop/orders --data events
+  evtlog tail shop/orders --data events --key ada --from 5m -o jsonl`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			w := evtlog.Window{After: evtid.Max}
 			if from != "" {
@@ -170,8 +183,8 @@ func (a *app) tailCommand() *cobra.Command {
 				return a.tail(cmd.Context(), s, evtid.Earlier(w.After, end))
 			}
 			if a.archive.data.dir != "" { // holding the directory's lock would prevent a server from starting
-				return fmt.Errorf(`%w: no server or program answers on the admin socket of %s (%s); start one, or read the records with "evtlog replay"`,
-					evtlog.ErrUnavailable, a.archive.data.dir, a.archive.data.socketErr.Error())
+				text := fmt.Sprintf("no server or program answers on the admin socket of data directory %q: %s", a.archive.data.dir, a.archive.data.socketErr)
+				return withRemedy(&rewordedError{text: text, err: evtlog.ErrUnavailable}, `start the server or program, or read the stored records with "evtlog replay"`)
 			}
 			return a.withStream(cmd.Context(), names.stream, func(s *runtime.Stream) error {
 				return a.tail(cmd.Context(), newDirectLog(s, key), w.After)
@@ -179,8 +192,8 @@ func (a *app) tailCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	cmd.Flags().StringVar(&from, "from", "", "begin at "+timearg.Help)
-	addKeyFlag(cmd, &key, "only the records of this key")
+	cmd.Flags().StringVar(&from, "from", "", "`time` to start at: "+timearg.Help)
+	addKeyFlag(cmd, &key, "print only the records with this `key`")
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "read older records from")
 	a.addOutputFlag(cmd, "table", "id")
@@ -201,10 +214,10 @@ func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error
 		d, direct := log.(directLog)
 		lacksArchive := direct && d.stream.Admin().Archive() == nil
 		if lacksArchive && errors.Is(err, evtlog.ErrUnreachable) {
-			return errors.Join(fmt.Errorf("%w; name it with --server, --data, --archive or --nodes, or begin later with --from", err), p.flush(true))
+			return errors.Join(withRemedy(err, missingArchiveRemedy), p.flush(true))
 		}
 		if err != nil {
-			fmt.Fprintln(a.stderr, "evtlog:", err)
+			a.printError(err)
 			continue
 		}
 		for _, r := range page.Records {

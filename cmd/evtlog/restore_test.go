@@ -41,7 +41,7 @@ func TestRestoreSaysThatADeletedStreamStaysEmpty(t *testing.T) {
 	o.run("stream delete shop/orders --yes", true, "deleted")
 	noError(t, os.Remove(datadir.Dir(dir).Archive()))
 
-	o.run("restore --yes --from "+backup, true, "stay removed")
+	o.run("restore --yes --from "+backup, true, "were not restored")
 	wantNumbers(t, 0, "--data", dir)
 }
 

@@ -42,7 +42,7 @@ func TestServeCheckPrintsNoCredentials(t *testing.T) {
 func TestCommandsPrintNoCredentials(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{
-		"stream ls --server http://hunter2@127.0.0.1:1",
+		"stream list --server http://hunter2@127.0.0.1:1",
 		"replay a/b redis://:hunter2@host",
 		"doctor --redis redis://:hunter2@127.0.0.1:1 --timeout 10ms --nodes https://id:hunter2@host:7461",
 		"doctor --redis redis://:hunter2@127.0.0.1:1 --timeout 10ms --bucket s3:/id:hunter2@events",

@@ -24,19 +24,24 @@ func (a *app) serveCommand() *cobra.Command {
 	var check bool
 	cmd := &cobra.Command{
 		Use:   "serve [STREAM...]",
-		Short: "Keep streams in a directory, and serve them over HTTP with a console",
-		Long: "With --data, the archive and the bucket of the streams are kept in a directory. Without\n" +
-			"a Redis URL, the server uses an in-process Redis. The command prints what it runs on,\n" +
-			"and what survives a crash. The directory remembers its Redis and its bucket.\n\n" +
-			"A STREAM such as 'shop/*' serves all streams of a queue. Each begins with its first append\n" +
-			"or PUT, and is opened again at each start.\n\n" +
-			"--config names a file for tokens, TLS, archive nodes and more: see examples/serve.yaml.\n" +
-			"Each of its keys is also a variable: http.listen is $EVTLOG_HTTP_LISTEN.\n\n" +
-			"SIGINT or SIGTERM ends live responses, finishes requests and stops. SIGHUP reads the\n" +
-			"certificate, the tokens and the login of redis.url again.",
-		Example: "  evtlog serve --data events shop/orders\n" +
-			"  curl -d '{\"total\":12.5}' http://127.0.0.1:4437/shop/orders\n" +
-			"  evtlog replay shop/orders --server http://127.0.0.1:4437",
+		Short: "Serve streams over HTTP, with a web console",
+		Long: `Serve the named streams over HTTP, together with a web console. A pattern such as
+'shop/*' serves every stream in the queue (namespace) shop, and creates each stream on
+its first append or PUT request.
+
+With --data, the server stores its archive and bucket in a data directory, and runs an
+in-process Redis unless you pass a Redis URL. The directory remembers which Redis and
+bucket it uses. At startup, the server prints its configuration and its durability
+guarantee.
+
+Use --config to set up tokens, TLS, archive nodes and more (see examples/serve.yaml).
+Environment variables override the file: for example, EVTLOG_HTTP_LISTEN sets
+http.listen.
+
+On SIGINT or SIGTERM, the server closes live reads, finishes other requests and exits.
+On SIGHUP, it reloads the TLS certificate, the tokens and the credentials in redis.url.`,
+		Example: `  evtlog serve --data events shop/orders
+  evtlog serve --data events 'shop/*' --listen 127.0.0.1:8080 --check`,
 		RunE: func(cmd *cobra.Command, streams []string) error {
 			load := func() (server.Config, error) { return a.loadServeConfig(cmd, flags, streams) }
 			cfg, err := load()
@@ -55,7 +60,7 @@ func (a *app) serveCommand() *cobra.Command {
 		},
 	}
 	flags.addFlags(cmd)
-	cmd.Flags().BoolVar(&check, "check", false, "check the configuration, print what it does, and start nothing")
+	cmd.Flags().BoolVar(&check, "check", false, "validate and print the configuration without starting the server")
 	return cmd
 }
 
@@ -68,14 +73,14 @@ type serveFlags struct {
 }
 
 func (f *serveFlags) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.data, "data", "", "data directory for the archive and the bucket; it is created")
-	cmd.Flags().StringVar(&f.path, "config", "", "configuration file (YAML)")
-	cmd.Flags().StringVar(&f.listen, "listen", "", "host:port for clients (default 127.0.0.1:4437)")
-	cmd.Flags().StringVar(&f.health, "health", "", `host:port for probes and metrics, or "off" (default 127.0.0.1:4438)`)
-	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of newest records of each STREAM that stay in Redis (default: all, but at most 1000 in the in-process Redis)")
-	cmd.Flags().DurationVar(&f.keepFor, "keep-for", 0, "age up to which the records of each STREAM stay in Redis")
-	cmd.Flags().StringVar(&f.durability, "durability", "", "`mode` of each STREAM: commit acknowledges an append once it is archived, and batch:N archives N records at a time "+
-		"(default: commit with the in-process Redis, else archive once a second)")
+	cmd.Flags().StringVar(&f.data, "data", "", "data `directory`, created if it does not exist")
+	cmd.Flags().StringVar(&f.path, "config", "", "YAML configuration `file`")
+	cmd.Flags().StringVar(&f.listen, "listen", "", "`address` of the HTTP API and the console (default 127.0.0.1:4437)")
+	cmd.Flags().StringVar(&f.health, "health", "", "`address` for health checks and metrics, or \"off\" (default 127.0.0.1:4438)")
+	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of records per STREAM to keep in Redis (default: all, or at most 1000 in the in-process Redis)")
+	cmd.Flags().DurationVar(&f.keepFor, "keep-for", 0, "how long to keep the records of each STREAM in Redis, such as 2h or 7d")
+	cmd.Flags().StringVar(&f.durability, "durability", "", "durability `mode` of each STREAM: commit acknowledges an append once it is archived, and batch:N archives N records at a time "+
+		"(default: commit with the in-process Redis, otherwise archive once a second)")
 }
 
 // loadServeConfig reads the file and the environment, and applies the flags.
@@ -108,18 +113,18 @@ func (a *app) loadServeConfig(cmd *cobra.Command, f serveFlags, streams []string
 // revoked token valid.
 func reloadSecrets(s *server.Server, load func() (server.Config, error), log *slog.Logger) {
 	if err := s.Reload(); err != nil {
-		log.Error("certificate and tokens stay as they were", "err", err)
+		log.Error("reloading the certificate and tokens failed, keeping the previous ones", "err", err)
 	} else {
-		log.Info("certificate and tokens were read again")
+		log.Info("reloaded the certificate and tokens")
 	}
 	cfg, err := load()
 	if err == nil {
 		err = s.SetLogin(cfg.Redis)
 	}
 	if err != nil {
-		log.Error("the login of Redis stays as it was", "err", err)
+		log.Error("reloading the Redis credentials failed, keeping the previous ones", "err", err)
 	} else {
-		log.Info("the login of Redis was read again")
+		log.Info("reloaded the Redis credentials")
 	}
 }
 

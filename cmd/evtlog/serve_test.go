@@ -174,7 +174,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "archive.db")); err != nil {
 		t.Fatal(err)
 	}
-	wantExit(t, exitOK, "any records after the last upload", "", "restore", "--data", dir, "--yes")
+	wantExit(t, exitOK, "unknown (records after the last upload", "", "restore", "--data", dir, "--yes")
 	wantNumbers(t, 5, "--data", dir)
 }
 
@@ -337,7 +337,7 @@ func TestCommandsWorkAboveTheMemoryLimit(t *testing.T) {
 	cli(t, "{}\n", "append", "q/s", "--redis", srv.URL())
 	srv.Do("XGROUP", "CREATE", "emq:{q}:stream:s", "g", "0")
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	for _, line := range []string{"dead ls q/s", "replay q/s", "stream ls", "group ls q/s", "group pause q/s g", "group resume q/s g"} {
+	for _, line := range []string{"dead list q/s", "replay q/s", "stream list", "group list q/s", "group pause q/s g", "group resume q/s g"} {
 		if code, _, stderr := cli(t, "", append(strings.Fields(line), "--redis", srv.URL())...); code != exitOK {
 			t.Errorf("%s: exit %d: %s", line, code, stderr)
 		}

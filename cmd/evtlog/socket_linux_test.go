@@ -48,7 +48,7 @@ func TestAnotherUserCannotUseTheSocket(t *testing.T) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	cmd.Stdin = strings.NewReader("0")
 	out, err := cmd.CombinedOutput()
-	if !strings.Contains(string(out), "only the owner") {
+	if !strings.Contains(string(out), "as the owner of") {
 		t.Errorf("the command ended with %v: %s", err, out)
 	}
 	wantNumbers(t, 0, "--data", dir)

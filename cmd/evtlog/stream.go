@@ -17,16 +17,21 @@ import (
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return parentCommand("stream", "Inspect streams, or trim or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamTrimCommand(), a.streamDeleteCommand())
+	return parentCommand("stream", "List, inspect, trim or delete streams", a.streamListCommand(), a.streamInfoCommand(), a.streamTrimCommand(), a.streamDeleteCommand())
 }
 
 func (a *app) streamListCommand() *cobra.Command {
 	var queue string
 	cmd := &cobra.Command{
-		Use:     "ls",
-		Short:   "List the streams with their records in Redis and their groups",
-		Example: "  evtlog stream ls\n  evtlog stream ls --queue shop -o json",
-		Args:    noArgs,
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List streams",
+		Long: `List the streams and the number of their consumer groups. IN REDIS counts only the
+records that have not been trimmed from Redis. Use "evtlog stream info" to see the
+number of archived records.`,
+		Example: `  evtlog stream list --data events
+  evtlog stream list --data events --queue shop -o json`,
+		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkName("queue", queue, keyspace.CheckQueue); err != nil {
 				return err
@@ -43,7 +48,7 @@ func (a *app) streamListCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&queue, "queue", "", "only the streams of this queue")
+	cmd.Flags().StringVar(&queue, "queue", "", "list only the streams in this `queue`, such as shop for shop/orders")
 	a.addConnectionFlags(cmd)
 	a.addOutputFlag(cmd, "table")
 	return cmd
@@ -53,7 +58,11 @@ func (a *app) streamInfoCommand() *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
 		Use:   "info",
-		Short: "Count the records of a stream in Redis and in the archive, and show its ends",
+		Short: "Show where the records of a stream are stored",
+		Long: `Show how many records of a stream are in Redis and in the archive. The counts overlap,
+because an archived record stays in Redis until it is trimmed. The watermark is the ID
+of the newest archived record.`,
+		Example: "  evtlog stream info shop/orders --data events",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			stream, err := execute(cmd.Context(), a, operation.DescribeStream{Stream: names.stream})
 			if err != nil {
@@ -64,7 +73,7 @@ func (a *app) streamInfoCommand() *cobra.Command {
 	}
 	a.declareArgs(cmd, &names, "STREAM")
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "count in")
+	a.archive.addFlags(cmd, "count older records in")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
@@ -78,7 +87,7 @@ func (a *app) showStream(s operation.Stream) error {
 		v.ArchiveRecords = in.Records
 		inArchive = fmt.Sprint(in.Records)
 		if in.Floor.NeedsBucket() {
-			inArchive += ", and older ones in the bucket"
+			inArchive += ", plus older records in the bucket"
 		}
 	case !s.HasArchive && !s.Archived.IsZero():
 		inArchive = "unknown; " + doctor.CountInArchive
@@ -89,7 +98,7 @@ func (a *app) showStream(s operation.Stream) error {
 		{"records in the archive", inArchive},
 		{"oldest in Redis", idAndTime(v.Oldest)},
 		{"newest in Redis", idAndTime(v.Newest)},
-		{"last id", idAndTime(v.Last)},
+		{"last ID", idAndTime(v.Last)},
 		{"watermark", idAndTime(v.Watermark)},
 		{"groups", strconv.FormatInt(v.Groups, 10)},
 	})
@@ -99,7 +108,7 @@ func viewStream(s operation.Stream) streamView {
 	return streamView{Stream: s.Name, RedisRecords: s.Length, Oldest: s.First, Newest: s.Newest, Last: s.Last, Watermark: s.Archived, Groups: s.Groups}
 }
 
-// streamView is the output of "stream ls" and "stream info". A missing ID is printed as "".
+// streamView is the output of "stream list" and "stream info". A missing ID is printed as "".
 type streamView struct {
 	Stream       evtlog.StreamName `json:"stream"`
 	RedisRecords int64             `json:"redis_records"`
@@ -127,12 +136,15 @@ func (a *app) streamTrimCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "trim",
-		Short: "Remove the older records of a stream from Redis, by length or by age",
-		Long: "The records are archived first, so reads and groups then get them from the archive. The stream's\n" +
-			"programs may run meanwhile. It may be interrupted and repeated. To trim regularly, give the\n" +
-			"stream a retention.",
-		Example: "  evtlog stream trim shop/orders --keep-for 2h --data events --yes\n" +
-			"  evtlog stream trim shop/clicks --keep-last 1000 --no-archive --dry-run",
+		Short: "Trim old records from Redis",
+		Long: `Free memory in Redis by trimming a stream to a number of records (--keep-last) or to an
+age (--keep-for). The records are archived first, so readers and consumer groups can
+still read them.
+
+Programs can keep using the stream, and you can safely interrupt the command and run it
+again. To trim continuously, configure the stream's Redis retention instead.`,
+		Example: `  evtlog stream trim shop/orders --data events --keep-last 1000 --dry-run
+  evtlog stream trim shop/orders --data events --keep-for 2h --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			trim.Stream = names.stream
 			trim.DryRun = !yes
@@ -144,14 +156,14 @@ func (a *app) streamTrimCommand() *cobra.Command {
 				return err
 			}
 			return a.printObject(trimmedView{Stream: names.stream, Records: trimmed, DryRun: !yes}, [][2]string{
-				{"stream", string(names.stream)}, {outcomeLabel(yes, "trimmed", "would trim"), fmt.Sprintf("%d records", trimmed)},
+				{"stream", string(names.stream)}, {outcomeLabel(yes, "trimmed", "would trim"), quantity(trimmed, "record")},
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	cmd.Flags().Int64Var(&trim.KeepLast, "keep-last", 0, "number of newest records that stay in Redis")
-	cmd.Flags().DurationVar(&trim.KeepFor, "keep-for", 0, "age up to which records stay in Redis, such as 2h or 7d")
-	cmd.Flags().BoolVar(&trim.NoArchive, "no-archive", false, "the stream has no archive: trimmed records are gone for good")
+	cmd.Flags().Int64Var(&trim.KeepLast, "keep-last", 0, "number of records to keep in Redis")
+	cmd.Flags().DurationVar(&trim.KeepFor, "keep-for", 0, "keep records younger than this in Redis, such as 2h or 7d")
+	cmd.Flags().BoolVar(&trim.NoArchive, "no-archive", false, "trim a stream that has no archive, which permanently deletes the trimmed records")
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "keep the trimmed records in")
 	beforeRun(cmd, func() error { return a.checkTrim(cmd, trim) })
@@ -164,13 +176,13 @@ func (a *app) checkTrim(cmd *cobra.Command, trim operation.Trim) error {
 	hasOneLimit := cmd.Flags().Changed("keep-last") != cmd.Flags().Changed("keep-for")
 	isPositive := trim.KeepLast > 0 || trim.KeepFor > 0
 	if !hasOneLimit || !isPositive {
-		return usageError(errors.New("give one of --keep-last and --keep-for, with a value above 0"))
+		return usageError(errors.New("exactly one of --keep-last and --keep-for is required, and its value must be positive"))
 	}
 	if trim.NoArchive {
 		return rejectUnused(cmd, "with --no-archive", "data", "archive", "nodes", "bucket")
 	}
 	if a.server == nil && !a.archive.isSet() {
-		return usageError(errors.New("name the stream's archive with --server, --data, --archive or --nodes; if it has none, give --no-archive"))
+		return usageError(errors.New("no archive specified; use --server, --data, --archive or --nodes, or pass --no-archive if the stream has no archive"))
 	}
 	return nil
 }
@@ -181,21 +193,25 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 		yes   bool
 	)
 	cmd := &cobra.Command{
-		Use:   "delete",
-		Short: "Delete a stream with its groups and dead letters from Redis, archive and bucket",
-		Long: "Prints the stream as it was. Stop the programs that use it first: they create it again.\n" +
-			"The server that deletes it may run; if its configuration names the stream, that is then\n" +
-			"empty. Without --server or --data, name the archive and the bucket, if the stream has\n" +
-			"them. It may be interrupted and repeated.",
-		Example: "  evtlog stream delete shop/orders --data events --yes\n" +
-			"  evtlog stream delete shop/orders --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
+		Use:        "delete",
+		SuggestFor: []string{"rm"},
+		Short:      "Permanently delete a stream",
+		Long: `Delete a stream with its consumer groups and dead letters from Redis, the archive and
+the bucket. Unless you use --server or --data, specify the stream's archive and bucket.
+You can safely interrupt the command and run it again.
+
+First stop the programs that use the stream, because they would recreate it. A server
+that executes this command can keep running. If the server's configuration lists the
+stream, the server continues with an empty stream.`,
+		Example: `  evtlog stream delete shop/orders --data events --dry-run
+  evtlog stream delete shop/orders --data events --yes`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v, err := execute(cmd.Context(), a, operation.DeleteStream{Stream: names.stream, DryRun: !yes})
 			if err != nil {
 				return err
 			}
 			if a.server == nil && a.archive.bucket == "" && !v.Watermark.IsZero() {
-				fmt.Fprintln(a.stderr, "no --bucket was given; if the archive has one, its records stay there until you repeat this with it")
+				a.notify("no --bucket was specified, so any records in a bucket remain there; if the archive uses a bucket, run the command again with --bucket")
 			}
 			return a.printObject(v, [][2]string{
 				{outcomeLabel(yes, "deleted", "would delete"), string(v.Stream)}, {"records in Redis", fmt.Sprint(v.RedisRecords)}, {"groups", fmt.Sprint(v.Groups)},
@@ -225,21 +241,25 @@ func (a *app) eraseCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "erase STREAM KEY...",
-		Short: "Remove the records and dead letters of keys from Redis, archive and bucket",
-		Long: "Moves the stream to the bucket, and rewrites the objects that have the keys: pass many\n" +
-			"keys per call. Without --server or --data, name the bucket that your programs use. It may be\n" +
-			"interrupted and repeated. docs/reference/limits.md lists where erased bytes can remain.",
-		Example: "  evtlog erase shop/orders customer-7 --data events --yes\n" +
-			"  evtlog erase shop/orders customer-7 --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
+		Short: "Permanently erase all records with the given keys",
+		Long: `Erase the records and dead letters of one or more keys from Redis, the archive and the
+bucket, for example when a customer asks you to delete their data. Unless you use
+--server or --data, specify the archive and the bucket that your programs use.
+
+The command moves the stream to the bucket and rewrites every Parquet file that contains
+the keys, so pass many keys in one call. You can safely interrupt the command and run it
+again. See docs/operate/retention.md for the places where erased data can remain.`,
+		Example: `  evtlog erase shop/orders ada --data events --dry-run
+  evtlog erase shop/orders ada --data events --yes`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 2 || slices.Contains(args, "") {
-				return usageError(fmt.Errorf("STREAM or KEY is missing: %s", cmd.UseLine()))
+				return argumentError(cmd, "missing argument STREAM or KEY")
 			}
 			return names.parse(args[:1], "STREAM")
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.server == nil && a.archive.bucket == "" && a.archive.data.dir == "" {
-				return usageError(errors.New("erase needs --server, --data, or --bucket with --nodes or --archive"))
+				return usageError(errors.New("no bucket specified; use --server, --data, or --bucket with --nodes or --archive"))
 			}
 			keys := mapSlice(slices.Compact(slices.Sorted(slices.Values(args[1:]))), func(key string) operation.Key { return operation.Key(key) })
 			erased, err := execute(cmd.Context(), a, operation.Erase{Stream: names.stream, Keys: keys, DryRun: !yes})
@@ -247,15 +267,15 @@ func (a *app) eraseCommand() *cobra.Command {
 				return err
 			}
 			if yes {
-				fmt.Fprintln(a.stderr, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/reference/limits.md`)
+				a.notify(`erased data can remain in older backups, in Redis's persistence files, and in the archive file until you run "evtlog archive compact"; see docs/operate/retention.md`)
 			}
 			return a.printObject(erasedView{Stream: names.stream, Records: erased, DryRun: !yes}, [][2]string{
-				{"stream", string(names.stream)}, {outcomeLabel(yes, "erased", "would erase"), fmt.Sprintf("%d records and dead letters", erased)},
+				{"stream", string(names.stream)}, {outcomeLabel(yes, "erased", "would erase"), quantity(erased, "record") + ", including dead letters"},
 			})
 		},
 	}
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "erase in")
+	a.archive.addFlags(cmd, "erase from")
 	addConfirmFlags(cmd, &yes, "cannot be undone")
 	a.addOutputFlag(cmd, "table")
 	return cmd
