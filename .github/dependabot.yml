@@ -8,7 +8,7 @@ updates:
     ignore:
       - dependency-name: github.com/hashicorp/raft # updated by hand; see CONTRIBUTING.md
   - package-ecosystem: npm
-    directories: [/integration/clients]
+    directories: [/docs, /integration/clients]
     schedule: {interval: weekly}
   - package-ecosystem: docker
     directories: [/]
