@@ -110,7 +110,7 @@ func (h *Handler) servePost(w http.ResponseWriter, q *appendRequest, batch [][]e
 	return nil
 }
 
-var errNoEvent = badRequest("the body is empty, or an empty array; send a JSON value, or [[]] if an empty array is the event")
+var errNoEvent = badRequest("the request body contains no events; send a JSON value, or [[]] to append an empty array as an event")
 
 func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime.Stream) (q *appendRequest, err error) {
 	q = &appendRequest{r: r, stream: stream}
@@ -134,7 +134,7 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 		return nil, err
 	}
 	if q.producer != nil && q.precondition != (evtlog.Precondition{}) {
-		return nil, badRequest("a producer's numbers already deduplicate and order its batches; send it without Idempotency-Key and if-last")
+		return nil, badRequest("producer headers cannot be combined with Idempotency-Key or if-last; send only the producer headers, which already deduplicate and order batches")
 	}
 	return q, nil
 }
@@ -155,7 +155,7 @@ func parsePrecondition(head http.Header, query url.Values) (precondition evtlog.
 	last, err := parseOffset(text)
 	isID := err == nil && !last.end
 	if !isID {
-		return precondition, badRequest("if-last=%.40s: send the id of the last record, or -1 if there must be no record", text)
+		return precondition, badRequest("invalid if-last %.40q: must be the ID of the last record, or -1 to require that no record exists", text)
 	}
 	precondition.IfLast = &last.after
 	return precondition, nil
@@ -169,9 +169,9 @@ func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
 	case value == "":
 		return false, nil
 	case value != "archive":
-		return false, badRequest("wait=%.40s: write wait=archive, or leave it out", value)
+		return false, badRequest(`invalid wait %.40q: must be "archive"`, value)
 	case stream.Admin().Archive() == nil:
-		return false, badRequest("wait=archive: %s has no archive; configure one, or leave it out", stream.Name())
+		return false, badRequest("cannot use wait=archive: stream %s has no archive; configure an archive, or omit the parameter", stream.Name())
 	}
 	return true, nil
 }
@@ -179,15 +179,15 @@ func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
 // unsupportedHeaders lists the headers that would be unsafe to ignore, by canonical name, with the
 // advice to give to the client.
 var unsupportedHeaders = map[string]string{
-	"If-Last":                "send the parameter if-last",
-	"If-Match":               "send the parameter if-last",
-	"Stream-Seq":             "send the parameter if-last, or use an idempotent producer",
-	"Stream-Closed":          "streams cannot be closed, so append a last event instead",
+	"If-Last":                "use the if-last query parameter",
+	"If-Match":               "use the if-last query parameter",
+	"Stream-Seq":             "use the if-last query parameter or an idempotent producer",
+	"Stream-Closed":          "append a final event instead of closing the stream",
 	"Stream-Ttl":             "set expire in the server's configuration",
 	"Stream-Expires-At":      "set expire in the server's configuration",
-	"Stream-Forked-From":     "streams cannot be forked, so copy the records with ?records",
-	"Stream-Fork-Offset":     "streams cannot be forked, so copy the records with ?records",
-	"Stream-Fork-Sub-Offset": "streams cannot be forked, so copy the records with ?records",
+	"Stream-Forked-From":     "copy the records with ?records instead of forking the stream",
+	"Stream-Fork-Offset":     "copy the records with ?records instead of forking the stream",
+	"Stream-Fork-Sub-Offset": "copy the records with ?records instead of forking the stream",
 }
 
 // checkHeaders rejects unsupported headers. It uses status 400 although Durable Streams specifies
@@ -195,7 +195,7 @@ var unsupportedHeaders = map[string]string{
 func checkHeaders(head http.Header) error {
 	for name := range head {
 		if advice, unsupported := unsupportedHeaders[name]; unsupported {
-			return badRequest("the header %s is not supported; %s", name, advice)
+			return badRequest("header %s is not supported; %s", name, advice)
 		}
 	}
 	return nil
@@ -254,7 +254,7 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 	}
 	id, duplicate, err = bridge.ProducerLog(q.log).AppendConditional(ctx, precondition, records, rest)
 	if precondition != q.precondition && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // report the key as the client sent it
-		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
+		err = fmt.Errorf("%w: %.100q; use a new idempotency key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
 	}
 	return id, duplicate, err
 }
@@ -270,9 +270,9 @@ func (h *Handler) partialAppendError(q *appendRequest, done appendResult, err er
 	progress := fmt.Sprintf("the first %d records were appended, up to %s", done.records, done.last())
 	status, _ := statusOf(err)
 	if idempotent := q.producer != nil || q.precondition.IdempotencyKey != ""; idempotent && status >= http.StatusInternalServerError {
-		return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s, and the others have failed (%s); repeat the request", progress, publicReason(err))}
+		return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s, but appending the rest failed (%s); retry the request", progress, publicReason(err))}
 	}
-	return &statusError{http.StatusFailedDependency, fmt.Errorf("%s, so do not repeat the whole request. For the others: %s", progress, publicText(err))}
+	return &statusError{http.StatusFailedDependency, fmt.Errorf("%s, and must not be sent again. Appending the rest failed: %s", progress, publicText(err))}
 }
 
 // waitArchived waits until the records are archived, if the request has wait=archive. It checks
@@ -286,14 +286,14 @@ func (h *Handler) waitArchived(q *appendRequest, done appendResult) error {
 	for _, id := range done.lastIDs {
 		if err := q.log.WaitArchived(ctx, id); err != nil {
 			h.logFailure(q.r, err)
-			return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it (%s); repeat the request only if it has an Idempotency-Key", id, publicReason(err))}
+			return &statusError{http.StatusGatewayTimeout, fmt.Errorf("record %s was appended, but the archive has not confirmed it (%s); retry only if the request has an Idempotency-Key", id, publicReason(err))}
 		}
 	}
 	return nil
 }
 
 var errNotAtomic = &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf(
-	"a conditional append takes up to %d records of %d bytes together; send it in parts", wire.MaxAtomicRecords, evtlog.MaxRecordBytes)}
+	"batch too large: a conditional append is limited to %d records and %d bytes; split the batch", wire.MaxAtomicRecords, evtlog.MaxRecordBytes)}
 
 // keyOf returns the key that log adds to its records, or "" if log is a whole stream.
 func keyOf(log runtime.Log) string {
@@ -340,7 +340,7 @@ func checkRecord(fields []evtlog.Field, key string) (size int, err error) {
 	case key == "" || own == key:
 		return evtlog.Size(fields), nil
 	case hasKey:
-		return 0, badRequest("it has the key %.40q in an append to the key %q; remove it, or append to the stream", own, key)
+		return 0, badRequest("key %.40q does not match the key parameter %q; remove one of the two keys", own, key)
 	}
 	keyed := append(append(make([]evtlog.Field, 0, 8), evtlog.F(evtlog.KeyField, key)), fields...)
 	return evtlog.Size(keyed), evtlog.CheckSize(keyed)
@@ -354,7 +354,7 @@ const putIdempotencyKey = "\x00create"
 // body contains the first records of the stream or key.
 func (h *Handler) servePut(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field, created bool) error {
 	if q.producer != nil || q.precondition != (evtlog.Precondition{}) {
-		return badRequest("a PUT is idempotent as it is; send Idempotency-Key, if-last and the headers of a producer with a POST")
+		return badRequest("PUT does not support Idempotency-Key, if-last or producer headers; use POST")
 	}
 	if err := h.opts.Authorize(q.r, q.stream.Name(), Read); err != nil {
 		return serveWriteOnlyPut(w, batch, err)
@@ -382,7 +382,7 @@ func (h *Handler) servePut(w http.ResponseWriter, q *appendRequest, batch [][]ev
 // show whether the stream or key is empty.
 func serveWriteOnlyPut(w http.ResponseWriter, batch [][]evtlog.Field, denial error) error {
 	if len(batch) > 0 {
-		return authorizationError(fmt.Errorf("a PUT with records needs the right to read: %w; send the records with a POST", denial))
+		return authorizationError(fmt.Errorf("a PUT with records requires read access: %w; append the records with POST", denial))
 	}
 	w.Header().Set("Content-Type", jsonType)
 	return nil
@@ -395,7 +395,7 @@ func (h *Handler) appendFirst(q *appendRequest, batch [][]evtlog.Field) (evtlog.
 	q.precondition = evtlog.Precondition{IfLast: new(evtlog.ID), IdempotencyKey: putIdempotencyKey}
 	done, err := h.appendBatch(q, batch)
 	if errors.Is(err, evtlog.ErrConflict) || errors.Is(err, evtlog.ErrIdempotencyMismatch) {
-		err = &statusError{http.StatusConflict, fmt.Errorf("nothing was appended, because %s already has records; send the body with a POST", q.r.URL.Path)}
+		err = &statusError{http.StatusConflict, fmt.Errorf("nothing was appended: %s already contains records; append the records with POST", q.r.URL.Path)}
 	}
 	if err != nil {
 		return evtlog.ID{}, err

@@ -43,7 +43,7 @@ type bodyFormat struct {
 
 func unsupportedType(what string) error {
 	return &statusError{http.StatusUnsupportedMediaType, fmt.Errorf(
-		"%s is not supported; send UTF-8 as %s, as a type that ends in +json, or as %s", what, jsonType, ndjsonType)}
+		"%s is not supported; send UTF-8 with the content type %s, %s or a type ending in +json", what, jsonType, ndjsonType)}
 }
 
 // parseFormat determines the format of a request body, and rejects unsupported formats.
@@ -53,10 +53,10 @@ func parseFormat(head http.Header, query url.Values) (f bodyFormat, err error) {
 	case "gzip", "x-gzip":
 		f.gzip = true
 	default:
-		return f, &statusError{http.StatusUnsupportedMediaType, fmt.Errorf("the content encoding %.60s is not supported; send gzip, or no encoding", encoding)}
+		return f, &statusError{http.StatusUnsupportedMediaType, fmt.Errorf("content encoding %.60q is not supported; send the body uncompressed or with gzip", encoding)}
 	}
 	if value := query.Get("records"); value != "" && value != "true" && value != "1" {
-		return f, badRequest("records=%.40s: write ?records, or leave it out to append events", value)
+		return f, badRequest("invalid records parameter %.40q; use ?records without a value, or omit it to append plain events", value)
 	}
 	f.fullRecords = query.Has("records")
 	f.cloudEvent, err = parseCloudEvent(head)
@@ -64,7 +64,7 @@ func parseFormat(head http.Header, query url.Values) (f bodyFormat, err error) {
 	case err != nil:
 		return f, err
 	case f.cloudEvent != nil && f.fullRecords:
-		return f, badRequest("ce- headers describe one event; send it without ?records")
+		return f, badRequest("CloudEvents (ce-) headers cannot be combined with ?records; omit the parameter")
 	case f.cloudEvent != nil: // its data may have any content type
 		return f, nil
 	}
@@ -78,7 +78,7 @@ func parseFormat(head http.Header, query url.Values) (f bodyFormat, err error) {
 		f.isNDJSON = true
 	default:
 		if !strings.HasSuffix(f.mediaType, "+json") {
-			return f, unsupportedType(fmt.Sprintf("the content type %.60s", f.mediaType))
+			return f, unsupportedType(fmt.Sprintf("content type %.60q", f.mediaType))
 		}
 	}
 	return f, nil
@@ -94,13 +94,13 @@ func parseMediaType(contentType string) (string, error) {
 	}
 	media, parameters, err := mime.ParseMediaType(contentType)
 	if err != nil {
-		return "", unsupportedType(fmt.Sprintf("the content type %.60s", contentType))
+		return "", unsupportedType(fmt.Sprintf("content type %.60q", contentType))
 	}
 	switch charset := strings.ToLower(parameters["charset"]); charset {
 	case "", "utf-8", "utf8", "us-ascii":
 		return media, nil
 	default:
-		return "", unsupportedType(fmt.Sprintf("the charset %.60s", charset))
+		return "", unsupportedType(fmt.Sprintf("charset %.60q", charset))
 	}
 }
 
@@ -111,7 +111,7 @@ var formStart = regexp.MustCompile(`^[\w%+.-][\w%+.\[\]-]*=`)
 func (f bodyFormat) parse(body []byte) (batch [][]evtlog.Field, err error) {
 	switch {
 	case f.mediaType == formType && formStart.Match(body):
-		return nil, unsupportedType("a form")
+		return nil, unsupportedType("form data")
 	case f.cloudEvent != nil:
 		batch, err = f.cloudEvent.parse(body)
 	case recordjson.IsBlank(body):
@@ -198,13 +198,13 @@ func gunzip(compressed []byte, limit int64, memory *reservation) (body []byte, e
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)
 	switch {
 	case tooLarge:
-		return nil, &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the unpacked body is too large; send at most %d bytes", limit)}
+		return nil, &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the decompressed request body is too large; send at most %d bytes", limit)}
 	case err == nil:
 		return body, nil
 	case errors.Is(err, errBusy):
 		return body, err
 	}
-	return nil, badRequest("the body is not valid gzip (%w); correct it, or leave out Content-Encoding", err)
+	return nil, badRequest("the request body is not valid gzip: %w; compress the body, or omit Content-Encoding", err)
 }
 
 // bodyError attaches an HTTP status to an error from reading a request body.
@@ -214,9 +214,9 @@ func bodyError(err error) error {
 	case errors.Is(err, errBusy):
 		return err
 	case errors.As(err, &tooLarge):
-		return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the body is too large; send at most %d bytes", tooLarge.Limit)}
+		return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body is too large; send at most %d bytes", tooLarge.Limit)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &statusError{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
+		return &statusError{http.StatusRequestTimeout, errors.New("nothing was appended: timed out reading the request body; retry the request")}
 	}
-	return badRequest("the body is incomplete, and nothing was appended; repeat the request")
+	return badRequest("nothing was appended: the request body is incomplete; retry the request")
 }

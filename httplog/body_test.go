@@ -36,24 +36,24 @@ func TestBodyFormatsAndEncodingsAreValidated(t *testing.T) {
 		status  int
 		text    string
 	}{
-		"a bomb":              {gzipped(strings.Repeat(" ", 2<<20) + "1"), []string{encoding, "gzip"}, 413, "unpacked body is too large"},
+		"a bomb":              {gzipped(strings.Repeat(" ", 2<<20) + "1"), []string{encoding, "gzip"}, 413, "decompressed request body is too large"},
 		"one byte too many":   {gzipped(strings.Repeat(" ", 100_000) + "1"), []string{encoding, "gzip"}, 413, "at most 100000"},
 		"gzip that is cut":    {whole[:len(whole)-2], []string{encoding, "gzip"}, 400, "not valid gzip"},
 		"bytes behind gzip":   {whole + "[1]", []string{encoding, "gzip"}, 400, "not valid gzip"},
 		"no gzip":             {`1`, []string{encoding, "gzip"}, 400, "not valid gzip"},
-		"brotli":              {`1`, []string{encoding, "br"}, 415, "br is not supported; send gzip"},
-		"two encodings":       {gzipped(gzipped(`1`)), []string{encoding, "gzip, gzip"}, 415, "send gzip"},
-		"text":                {`1`, []string{contentType, "text/plain"}, 415, "application/json, as a type that ends in +json, or as application/x-ndjson"},
+		"brotli":              {`1`, []string{encoding, "br"}, 415, `"br" is not supported; send the body uncompressed or with gzip`},
+		"two encodings":       {gzipped(gzipped(`1`)), []string{encoding, "gzip, gzip"}, 415, "or with gzip"},
+		"text":                {`1`, []string{contentType, "text/plain"}, 415, "application/json, application/x-ndjson or a type ending in +json"},
 		"no type":             {`1`, []string{contentType, "/"}, 415, "application/json"},
 		"another charset":     {`1`, []string{contentType, "application/json; charset=utf-16"}, 415, "utf-16"},
-		"a form":              {`events=%5B%7B%7D%5D`, []string{contentType, formType}, 415, "a form"},
+		"a form":              {`events=%5B%7B%7D%5D`, []string{contentType, formType}, 415, "form data"},
 		"a wrong line":        {"1\n\n{\n2", []string{contentType, ndjsonType}, 400, "line 3"},
 		"no lines":            {"\n\n", []string{contentType, ndjsonType}, 400, "empty"},
-		"data in a header":    {``, []string{"ce-id", "7", "ce-data", "1"}, 400, "as the body"},
+		"data in a header":    {``, []string{"ce-id", "7", "ce-data", "1"}, 400, "as the request body"},
 		"a binary attribute":  {`1`, []string{"ce-id", "%ff"}, 400, "not UTF-8"},
 		"a wrong CloudEvent":  {`{`, []string{contentType, jsonType, "ce-id", "7"}, 400, "invalid JSON"},
 		"a sequence":          {`1`, []string{"Stream-Seq", "1"}, 400, "not supported"},
-		"the end of a stream": {``, []string{"Stream-Closed", "true"}, 400, "cannot be closed"},
+		"the end of a stream": {``, []string{"Stream-Closed", "true"}, 400, "instead of closing"},
 	} {
 		s.do("POST", "/cm/feed", c.body, c.headers...).want(t, name, c.status, c.text)
 	}
@@ -147,14 +147,14 @@ func TestPut(t *testing.T) {
 	}})
 	s.do("PUT", "/cm/new", "", "Content-Type", "text/plain").want(t, "text", 415, jsonType)
 	s.do("PUT", "/cm/new", "", "Stream-TTL", "60").want(t, "a time to live", 400, "expire")
-	s.do("PUT", "/cm/new", "", "Stream-Forked-From", "/cm/feed").want(t, "a fork", 400, "forked")
+	s.do("PUT", "/cm/new", "", "Stream-Forked-From", "/cm/feed").want(t, "a fork", 400, "instead of forking")
 	s.do("PUT", "/cm/new", "[]", "Content-Type", jsonType).wantHeader(t, "a new stream", 201, "Stream-Next-Offset", firstOffset)
 	s.do("PUT", "/cm/new", "").wantHeader(t, "an existing stream", 200, "Content-Type", jsonType)
 	first := s.do("PUT", "/cm/new", "[1,2]")
 	s.do("PUT", "/cm/new", "[1,2]").wantHeader(t, "a retry", 200, "Stream-Next-Offset", first.next())
-	s.do("PUT", "/cm/new", "3").want(t, "other records", 409, "with a POST")
+	s.do("PUT", "/cm/new", "3").want(t, "other records", 409, "with POST")
 	s.wantEvents("/cm/new?", "[1,2]")
 	s.append(1)
-	s.do("PUT", "/cm/feed", "3").want(t, "a stream with records", 409, "with a POST")
+	s.do("PUT", "/cm/feed", "3").want(t, "a stream with records", 409, "with POST")
 	s.wantLength(1)
 }

@@ -40,11 +40,11 @@ func parseCloudEvent(head http.Header) (*cloudEvent, error) {
 		value := decodeAttribute(values[0])
 		switch {
 		case len(values) > 1:
-			return nil, badRequest("the header %.40s is repeated; send it once", name)
+			return nil, badRequest("header %.40s must appear only once", name)
 		case !utf8.ValidString(value):
-			return nil, badRequest("the header %.40s is not UTF-8; percent-encode its UTF-8 bytes", name)
+			return nil, badRequest("header %.40s is not valid UTF-8; send the value as percent-encoded UTF-8", name)
 		case name == opaqueDataField:
-			return nil, badRequest("the header %s is not an attribute; send the event's data as the body", name)
+			return nil, badRequest("header %s is not a CloudEvents attribute; send the event's data as the request body", name)
 		case name == contentTypeField:
 			contentType = value
 		default:

@@ -8,6 +8,7 @@
 // follows:
 //
 //	GET  /shop/orders?offset=-1                 reads from the beginning, one page at a time
+//	GET  /shop/orders?offset=X&limit=10         reads at most 10 records after X
 //	GET  /shop/orders?offset=X&live=long-poll   waits for a record after X
 //	GET  /shop/orders?offset=X&live=sse         follows the stream with server-sent events
 //	GET  /shop/orders?from=2h&to=1h             reads a time range, one page at a time
@@ -28,7 +29,7 @@
 // "fields" or "fields_base64" (see docs/reference/http-api.md). An offset is a record ID, and a read
 // returns the records after that ID. To continue, send the value of the Stream-Next-Offset response
 // header as the next offset. JavaScript's fetch receives all pages in one response unless it sends
-// page=true (see docs/develop/clients.md).
+// page=true or a limit.
 //
 // A read never skips records silently. If records after the offset have been permanently removed,
 // the status is 410 and Stream-Next-Offset is the offset at which the log continues. If they are in

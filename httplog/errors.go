@@ -30,7 +30,7 @@ type headerError struct {
 
 func (e *headerError) Unwrap() error { return e.error }
 
-var errMethod = &statusError{http.StatusMethodNotAllowed, errors.New("only GET, HEAD, POST and PUT are served; delete a stream with the command line")}
+var errMethod = &statusError{http.StatusMethodNotAllowed, errors.New("method not allowed: streams support GET, HEAD, POST and PUT; to delete a stream, use the evtlog command")}
 
 func badRequest(format string, args ...any) error {
 	return &statusError{http.StatusBadRequest, fmt.Errorf(format, args...)}
@@ -84,7 +84,7 @@ func (h *Handler) logFailure(r *http.Request, err error) {
 	now := time.Now().Unix()
 	previous := h.lastLogSecond.Swap(now)
 	if previous != now {
-		h.opts.Logger.WarnContext(r.Context(), "httplog: request failed", "method", r.Method, "path", r.URL.Path, "err", err)
+		h.opts.Logger.WarnContext(r.Context(), "HTTP request failed", "method", r.Method, "path", r.URL.Path, "err", err)
 	}
 }
 
@@ -100,18 +100,18 @@ func publicText(err error) string {
 	case errors.As(err, &rejected), status < statusClientClosedRequest:
 		return err.Error()
 	case errors.As(err, &uncertain):
-		return fmt.Sprintf("the append of %s is uncertain (%s); look for this id in the stream before you repeat a request without an Idempotency-Key", uncertain.ID, publicReason(err))
+		return fmt.Sprintf("the outcome of appending record %s is uncertain (%s); unless the request has an Idempotency-Key, look for this ID in the stream before you retry", uncertain.ID, publicReason(err))
 	}
-	return "the stream is unavailable, and " + publicReason(err) + "; repeat the request later"
+	return "the stream is unavailable (" + publicReason(err) + "); retry later"
 }
 
 // publicReason returns the cause of a server-side failure as shown to clients. Only a full disk is
 // disclosed.
 func publicReason(err error) string {
 	if errors.Is(err, evtlog.ErrNoSpace) {
-		return "the server has no space left on its disk"
+		return "no space left on the server's disk"
 	}
-	return "the server's log says why"
+	return "see the server log for the cause"
 }
 
 // statusClientClosedRequest is nginx's status for a request that the client has cancelled.

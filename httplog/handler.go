@@ -115,7 +115,7 @@ func (o Options) withDefaults() Options {
 
 func (o Options) validate() error {
 	if o.Authorize == nil {
-		return &evtlog.ConfigError{Field: "Options.Authorize", Reason: "it is nil", Hint: "set a function that checks requests, or httplog.Public to allow every request"}
+		return &evtlog.ConfigError{Field: "Options.Authorize", Reason: "must not be nil", Hint: "set it to a function that authorizes requests, or to httplog.Public to allow every request"}
 	}
 	for field, negative := range map[string]bool{
 		"MaxLive":            o.MaxLive < 0,
@@ -124,12 +124,12 @@ func (o Options) validate() error {
 		"EventStreamTimeout": o.EventStreamTimeout < 0,
 	} {
 		if negative {
-			return &evtlog.ConfigError{Field: "Options." + field, Reason: "it is negative", Hint: "leave it out for the default"}
+			return &evtlog.ConfigError{Field: "Options." + field, Reason: "must not be negative", Hint: "leave it unset to use the default"}
 		}
 	}
 	for i, origin := range o.Origins {
 		if !isOrigin(origin) {
-			return &evtlog.ConfigError{Field: fmt.Sprintf("Options.Origins[%d]", i), Value: origin, Reason: "it is not an origin", Hint: "write scheme, host and port only, such as https://game.example.com"}
+			return &evtlog.ConfigError{Field: fmt.Sprintf("Options.Origins[%d]", i), Value: origin, Reason: "must be an origin", Hint: "specify the scheme, host and port only, such as https://game.example.com"}
 		}
 	}
 	return nil
@@ -194,7 +194,7 @@ func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 	}
 	for _, origin := range opts.Origins {
 		if err := h.crossOrigin.AddTrustedOrigin(origin); err != nil {
-			return nil, &evtlog.ConfigError{Field: "Options.Origins", Value: origin, Reason: "it is not an origin", Err: err}
+			return nil, &evtlog.ConfigError{Field: "Options.Origins", Value: origin, Reason: "must be an origin", Err: err}
 		}
 	}
 	h.draining, h.drain = context.WithCancel(context.Background())
@@ -262,7 +262,7 @@ func accessOf(method string) (Access, error) {
 // name and the parsed query.
 func (h *Handler) checkRequest(r *http.Request, access Access) (evtlog.StreamName, url.Values, error) {
 	if err := h.crossOrigin.Check(r); err != nil {
-		return "", nil, &statusError{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to the server's origins (http.origins, Options.Origins)", err)}
+		return "", nil, &statusError{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to http.origins (Options.Origins in Go)", err)}
 	}
 	name := evtlog.StreamName(strings.TrimPrefix(r.URL.Path, "/"))
 	if err := name.Check(); err != nil {
@@ -273,14 +273,14 @@ func (h *Handler) checkRequest(r *http.Request, access Access) (evtlog.StreamNam
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery) // URL.Query would drop a malformed parameter
 	if err != nil {
-		return "", nil, badRequest("%w; escape the values of the query", err)
+		return "", nil, badRequest("invalid query string: %w; percent-encode the parameter values", err)
 	}
 	if err := checkParameters(query, access); err != nil {
 		return "", nil, err
 	}
 	if query.Has("if-last") { // a 412 response would reveal the last ID
 		if err := h.opts.Authorize(r, name, Read); err != nil {
-			return "", nil, authorizationError(fmt.Errorf("if-last needs the right to read: %w", err))
+			return "", nil, authorizationError(fmt.Errorf("if-last requires read access: %w", err))
 		}
 	}
 	return name, query, nil
@@ -322,7 +322,7 @@ func (h *Handler) openStream(r *http.Request, name evtlog.StreamName) (stream *r
 	case err != nil:
 		return nil, false, err
 	case stream == nil:
-		return nil, false, &statusError{http.StatusNotFound, fmt.Errorf("there is no stream %s on this server", name)}
+		return nil, false, &statusError{http.StatusNotFound, fmt.Errorf("stream %s not found on this server", name)}
 	}
 	return stream, created, nil
 }
@@ -334,7 +334,7 @@ func singleValue(name string, values []string) (string, error) {
 	case len(values) == 0:
 		return "", nil
 	case len(values) > 1 || values[0] == "":
-		return "", badRequest("%s is empty or repeated; send one value, or leave it out", name)
+		return "", badRequest("%s must have exactly one non-empty value", name)
 	}
 	return values[0], nil
 }
@@ -356,7 +356,7 @@ func selectLog(stream *runtime.Stream, query url.Values) (runtime.Log, error) {
 
 // knownParameters lists the query parameters that the handler accepts for each kind of access.
 var knownParameters = map[Access][]string{
-	Read:   {"key", "offset", "from", "to", "live", "cursor", "page"},
+	Read:   {"key", "offset", "from", "to", "limit", "live", "cursor", "page"},
 	Append: {"key", "if-last", "wait", "records"},
 }
 
@@ -368,7 +368,7 @@ func checkParameters(query url.Values, access Access) error {
 			continue
 		}
 		if advice := adviceFor(name, access); advice != "" {
-			return badRequest("the parameter %.40s would be ignored; %s", name, advice)
+			return badRequest("unsupported parameter %.40q; %s", name, advice)
 		}
 	}
 	return nil
@@ -379,17 +379,17 @@ func checkParameters(query url.Values, access Access) error {
 func adviceFor(name string, access Access) string {
 	resembles := func(known string) bool { return normalizeParameter(known) == normalizeParameter(name) }
 	if i := slices.IndexFunc(knownParameters[access], resembles); i >= 0 {
-		return "send the parameter " + knownParameters[access][i]
+		return "use the parameter " + knownParameters[access][i]
 	}
 	switch {
 	case slices.ContainsFunc(knownParameters[Read], resembles):
-		return "send it only with a GET"
+		return "use it only with GET"
 	case slices.ContainsFunc(knownParameters[Append], resembles):
-		return "send it only with a POST"
+		return "use it only with POST"
 	case resembles("idempotency-key"):
-		return "send the header Idempotency-Key"
-	case resembles("limit"), resembles("reverse"):
-		return "narrow a read with from and to"
+		return "use the Idempotency-Key header"
+	case resembles("reverse"):
+		return "select a time range with from and to"
 	}
 	return ""
 }

@@ -193,7 +193,7 @@ func TestInvalidKeysAndPreconditionsAppendNothing(t *testing.T) {
 	for _, query := range []string{"key=", "key=a&key=b", "key=%00", "key=a;b", "if-last=", "if-last=now", "if-last=%zz", "wait=1", "wait=archive", "key=a&records"} {
 		s.do("POST", "/cm/feed?"+query, `[{"key":"a"},{"key":"b"}]`).want(t, query, 400, "")
 	}
-	s.get("/cm/feed?key=").want(t, "a read", 400, "key is empty")
+	s.get("/cm/feed?key=").want(t, "a read", 400, "key must have exactly one non-empty value")
 	s.do("POST", "/cm/feed", `1`, "Idempotency-Key", "").want(t, "the header", 400, "Idempotency-Key")
 	s.wantLength(0)
 }
@@ -201,11 +201,11 @@ func TestInvalidKeysAndPreconditionsAppendNothing(t *testing.T) {
 func TestMisspeltPreconditionsAppendNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	for query, hint := range map[string]string{"if_last=-1": "if-last", "IfLast=-1": "if-last", "Key=a": "parameter key", "idempotency-key=1": "header Idempotency-Key"} {
+	for query, hint := range map[string]string{"if_last=-1": "if-last", "IfLast=-1": "if-last", "Key=a": "parameter key", "idempotency-key=1": "Idempotency-Key header"} {
 		s.do("POST", "/cm/feed?"+query, `1`).want(t, query, 400, hint)
 	}
 	for _, header := range []string{"If-Last", "If-Match"} {
-		s.do("POST", "/cm/feed", `1`, header, "-1").want(t, header, 400, "parameter if-last")
+		s.do("POST", "/cm/feed", `1`, header, "-1").want(t, header, 400, "if-last query parameter")
 	}
 	s.wantLength(0)
 	s.do("POST", "/cm/feed?api_key=1", `1`).want(t, "a parameter for Authorize", 204, "")
@@ -224,7 +224,7 @@ func TestParametersThatWouldBeIgnoredAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for query, hint := range map[string]string{
-		"Key=ada": "parameter key", "OFFSET=now": "parameter offset", "limit=1": "limit", "reverse": "reverse", "if-last=-1": "POST",
+		"Key=ada": "parameter key", "OFFSET=now": "parameter offset", "Limit=1": "parameter limit", "reverse": "reverse", "if-last=-1": "POST",
 		"from=": "from is empty", "to=1h&to=2h": "to is empty or repeated", "offset=now&live=sse&live=long-poll": "live is empty or repeated",
 	} {
 		s.get("/cm/feed?"+query).want(t, query, 400, hint)

@@ -31,7 +31,7 @@ const (
 	framingBytes = 512
 )
 
-var errBusy = &statusError{http.StatusServiceUnavailable, errors.New("too many concurrent large transfers; repeat the request later")}
+var errBusy = &statusError{http.StatusServiceUnavailable, errors.New("too many concurrent large transfers; retry later")}
 
 // memoryBudget limits the total size of the bodies held in memory while they are transferred.
 type memoryBudget struct{ used atomic.Int64 }
@@ -109,7 +109,7 @@ func checkFieldMemory(fields []evtlog.Field) error {
 	if len(fields) <= manyFields || evtlog.Size(fields) >= minAverageBytes*len(fields) {
 		return nil
 	}
-	return fmt.Errorf("%w: its %d fields average less than %d bytes of name and value; send at most %d such fields, or one JSON event",
+	return fmt.Errorf("%w: its %d fields average less than %d bytes each; send at most %d fields this small, or combine them into one JSON event",
 		evtlog.ErrTooLarge, len(fields), minAverageBytes, manyFields)
 }
 

@@ -96,7 +96,7 @@ func TestLiveReadFailsWhileRedisHangs(t *testing.T) {
 	defer s.redis.Resume()
 	var clients sync.WaitGroup
 	for _, live := range []string{"long-poll", "sse"} {
-		clients.Go(func() { s.get("/cm/feed?offset=-1&live="+live).want(t, live, 503, "repeat the request") })
+		clients.Go(func() { s.get("/cm/feed?offset=-1&live="+live).want(t, live, 503, "retry later") })
 	}
 	clients.Wait()
 }

@@ -54,15 +54,15 @@ func parseProducer(r *http.Request, log runtime.Log, scope idempotencyScope) (*p
 		return nil, nil
 	}
 	if len(ids) != 1 || len(epochs) != 1 || len(seqs) != 1 {
-		return nil, badRequest("one of Producer-Id, Producer-Epoch and Producer-Seq is missing or repeated; send each once")
+		return nil, badRequest("headers Producer-Id, Producer-Epoch and Producer-Seq must each appear exactly once")
 	}
 	if ids[0] == "" || len(ids[0]) > maxProducerID {
-		return nil, badRequest("Producer-Id has %d bytes; send 1 to %d", len(ids[0]), maxProducerID)
+		return nil, badRequest("invalid Producer-Id of %d bytes: must be 1 to %d bytes long", len(ids[0]), maxProducerID)
 	}
 	epoch, epochErr := strconv.ParseUint(epochs[0], 10, producerBits)
 	seq, seqErr := strconv.ParseUint(seqs[0], 10, producerBits)
 	if errors.Join(epochErr, seqErr) != nil {
-		return nil, badRequest("Producer-Epoch is %.40q and Producer-Seq %.40q; send whole numbers from 0 to 2^%d-1", epochs[0], seqs[0], producerBits)
+		return nil, badRequest("invalid Producer-Epoch %.40q or Producer-Seq %.40q: both must be integers from 0 to 2^%d-1", epochs[0], seqs[0], producerBits)
 	}
 	return &producerBatch{bridge.ProducerLog(log), batchID{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
 }
@@ -124,14 +124,14 @@ func (b *producerBatch) clientError(err error) error {
 // client can claim the next epoch. The protocol specifies 204 within the same epoch, but that would
 // silently drop the records of a program that restarted from sequence number 0.
 func (b *producerBatch) staleError(epoch uint64) error {
-	err := fmt.Errorf("nothing was appended: the producer %q is in epoch %d, and past batch %d of epoch %d; continue with a higher epoch, or with another Producer-Id", b.id, epoch, b.seq, b.epoch)
+	err := fmt.Errorf("nothing was appended: producer %q is in epoch %d and has already passed batch %d of epoch %d; continue with a higher epoch or a different Producer-Id", b.id, epoch, b.seq, b.epoch)
 	return &headerError{&statusError{http.StatusForbidden, err}, map[string]uint64{"Producer-Epoch": epoch}}
 }
 
 // gapError returns the 409 error that tells the client to resend this batch after the batch with
 // sequence number missing has been confirmed.
 func (b *producerBatch) gapError(missing uint64) error {
-	err := fmt.Errorf("nothing was appended: batch %d of the producer %q is missing; repeat batch %d once that one is confirmed", missing, b.id, b.seq)
+	err := fmt.Errorf("nothing was appended: batch %d of producer %q is missing; retry batch %d after the missing batch is acknowledged", missing, b.id, b.seq)
 	return &headerError{&statusError{http.StatusConflict, err}, map[string]uint64{"Producer-Expected-Seq": missing, "Producer-Received-Seq": b.seq}}
 }
 

@@ -48,7 +48,7 @@ func Push(endpoint, secret string) (evtlog.Handler, error) {
 	u, err := url.Parse(endpoint)
 	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 	if !isHTTP {
-		return nil, &evtlog.ConfigError{Field: "push", Reason: "it is not an http:// or https:// URL", Hint: "write one such as http://127.0.0.1:8080/orders"}
+		return nil, &evtlog.ConfigError{Field: "push", Reason: "must be an http:// or https:// URL", Hint: "use a URL such as http://127.0.0.1:8080/orders"}
 	}
 	p := &pusher{endpoint: endpoint, host: u.Host, client: http.Client{
 		Timeout: pushTimeout,
@@ -60,7 +60,7 @@ func Push(endpoint, secret string) (evtlog.Handler, error) {
 		p.signer, err = webhooks.NewWebhook(secret)
 		validSecret := err == nil && len(strings.TrimPrefix(secret, "whsec_")) >= minSecretLength
 		if !validSecret {
-			return nil, &evtlog.ConfigError{Field: "secret", Reason: "it is not 24 or more bytes in base64", Hint: "make one with: echo whsec_$(openssl rand -base64 32)"}
+			return nil, &evtlog.ConfigError{Field: "secret", Reason: "must be at least 24 bytes, encoded in base64", Hint: "generate a secret with: echo whsec_$(openssl rand -base64 32)"}
 		}
 	}
 	return p.push, nil

@@ -33,6 +33,8 @@ type readRequest struct {
 	from   position
 	// to is the inclusive upper bound of the read, or zero to read to the end of the log.
 	to evtid.ID
+	// limit is the maximum number of records in the response, or zero if the client set no limit.
+	limit int
 	// cursor is the Stream-Cursor of the reply.
 	cursor string
 	// upToDate is true if the last page reached the end of the log.
@@ -40,9 +42,9 @@ type readRequest struct {
 }
 
 var (
-	errDraining       = &statusError{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
-	errReadTimeout    = &statusError{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
-	errTooManyReaders = &statusError{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
+	errDraining       = &statusError{http.StatusServiceUnavailable, errors.New("the server is stopping; retry the request")}
+	errReadTimeout    = &statusError{http.StatusServiceUnavailable, errors.New("timed out reading the stream; retry later")}
+	errTooManyReaders = &statusError{http.StatusServiceUnavailable, errors.New("too many live readers; retry later")}
 )
 
 func (h *Handler) parseRead(w http.ResponseWriter, r *http.Request, name evtlog.StreamName, query url.Values) (*readRequest, error) {
@@ -60,14 +62,18 @@ func (h *Handler) parseRead(w http.ResponseWriter, r *http.Request, name evtlog.
 		}
 	}
 	if page := query.Get("page"); page != "" && page != "true" {
-		return nil, badRequest("page=%.40s: write page=true, or leave it out; offset says where a page begins", page)
+		return nil, badRequest(`invalid page %.40q: must be "true"; use offset to choose where a page starts`, page)
 	}
 	from, err := parseStart(query, r.Header.Get("Last-Event-ID"))
 	if err != nil {
 		return nil, err
 	}
+	limit, err := parseLimit(query)
+	if err != nil {
+		return nil, err
+	}
 	q := &readRequest{
-		w: w, r: r, stream: stream, log: log, from: from,
+		w: w, r: r, stream: stream, log: log, from: from, limit: limit,
 		live: query.Get("live"), encode: recordjson.Append, cursor: nextCursor(time.Now(), query.Get("cursor")),
 	}
 	if q.live != "" {
@@ -140,20 +146,20 @@ func parseStart(query url.Values, lastEventID string) (position, error) {
 	switch live {
 	case "", "long-poll", "sse":
 	default:
-		return position{}, badRequest("live=%s: use long-poll or sse", live)
+		return position{}, badRequest(`invalid live %.40q: must be "long-poll" or "sse"`, live)
 	}
 	if lastEventID != "" && live == "sse" {
 		return parseOffset(lastEventID)
 	}
 	switch {
 	case len(offsets) > 1:
-		return position{}, badRequest("there are %d offsets; send one", len(offsets))
+		return position{}, badRequest("offset must appear only once, but appears %d times", len(offsets))
 	case len(offsets) == 1 && offsets[0] == "":
-		return position{}, badRequest("the offset is empty; use -1 for the beginning")
+		return position{}, badRequest("offset must not be empty; use offset=-1 to read from the beginning")
 	case len(offsets) == 1:
 		return parseOffset(offsets[0])
 	case live != "" && query.Get("from") == "":
-		return position{}, badRequest("live=%s needs an offset; use offset=-1 for the beginning or offset=now for the end", live)
+		return position{}, badRequest("live=%s requires an offset; use offset=-1 for the beginning or offset=now for the end", live)
 	}
 	return position{}, nil
 }
@@ -181,13 +187,14 @@ func (h *Handler) serveCatchUp(q *readRequest) error {
 	if err != nil {
 		return err
 	}
-	page = h.responseBudget.fitPage(truncatePage(page, q.to), q.encode)
+	page = h.responseBudget.fitPage(limitPage(truncatePage(page, q.to), q.limit), q.encode)
 	if !page.UpToDate && wantsAllPages(q.r) {
 		return h.serveAllPages(q, page)
 	}
 	next := nextOffset(q.from.after, page)
 	// The records between two offsets can only change by erasure, which changes their count.
-	tag := fmt.Sprintf(`"%s:%s:%d"`, formatOffset(q.from.after), formatOffset(next), len(page.Records))
+	// The tag includes UpToDate, because a 304 cannot remove Stream-Up-To-Date from a cached response.
+	tag := fmt.Sprintf(`"%s:%s:%d:%t"`, formatOffset(q.from.after), formatOffset(next), len(page.Records), page.UpToDate)
 	q.w.Header().Set("ETag", tag)
 	// A cache may send a list, and a proxy that compresses puts W/ before the tag.
 	if strings.Contains(q.r.Header.Get("If-None-Match"), tag) {
@@ -256,7 +263,7 @@ func (h *Handler) nextLivePage(ctx context.Context, q *readRequest) (runtime.Pag
 			return page, err
 		}
 		if len(page.Records) > 0 || !q.upToDate {
-			return h.responseBudget.fitPage(page, q.encode), nil
+			return h.responseBudget.fitPage(limitPage(page, q.limit), q.encode), nil
 		}
 	}
 	if !q.upToDate {
@@ -333,7 +340,7 @@ func parseOffset(s string) (position, error) {
 	}
 	id, err := evtid.Parse(s)
 	if err != nil {
-		return position{}, badRequest("offset %q: %w; use -1, now, or a Stream-Next-Offset of this stream", s, err)
+		return position{}, badRequest("invalid offset %.40q; use -1, now, or the Stream-Next-Offset of an earlier response", s)
 	}
 	return position{after: id}, nil
 }
@@ -365,7 +372,7 @@ func nextCursor(now time.Time, sent string) string {
 // than the beginning, because a client fetches later pages by adding an offset to its original URL.
 func (q *readRequest) applyRange(query url.Values) error {
 	if query.Get("to") != "" && query.Get("live") != "" {
-		return badRequest("a live read has no end; leave out to or live")
+		return badRequest(`parameters "to" and "live" cannot be combined; omit one of them`)
 	}
 	// The + of a time zone arrives as a space unless the client has escaped it.
 	get := func(name string) string { return strings.ReplaceAll(query.Get(name), " ", "+") }
@@ -402,15 +409,44 @@ func truncatePage(page runtime.Page, to evtid.ID) runtime.Page {
 	return runtime.Page{Records: page.Records[:n], UpToDate: true}
 }
 
+// parseLimit returns the value of the limit parameter, or zero if the parameter is absent.
+func parseLimit(query url.Values) (int, error) {
+	if !query.Has("limit") {
+		return 0, nil
+	}
+	text, err := singleValue("limit", query["limit"])
+	if err != nil {
+		return 0, err
+	}
+	limit, err := strconv.Atoi(text)
+	isPositive := err == nil && limit > 0
+	if !isPositive {
+		return 0, badRequest("invalid limit %.40q: must be a positive integer", text)
+	}
+	if query.Get("live") == "sse" { // an EventSource would reconnect and read past the limit
+		return 0, badRequest("limit cannot be combined with live=sse; use live=long-poll, or omit limit")
+	}
+	return limit, nil
+}
+
+// limitPage shortens page to at most limit records. A shortened page is not up to date, because the
+// removed records follow it. A zero limit leaves the page unchanged.
+func limitPage(page runtime.Page, limit int) runtime.Page {
+	if limit == 0 || len(page.Records) <= limit {
+		return page
+	}
+	return runtime.Page{Records: page.Records[:limit]}
+}
+
 // wantsAllPages reports whether a catch-up read must return all pages in one response.
 //
 // With live: false, the JavaScript client of Durable Streams treats the first response as the whole
 // stream, even without Stream-Up-To-Date. Its requests cannot be told apart from other fetch calls,
-// so every fetch with an offset receives all pages unless it sends the page parameter.
+// so every fetch with an offset receives all pages unless it sends the page or limit parameter.
 func wantsAllPages(r *http.Request) bool {
 	query, agent := r.URL.Query(), r.UserAgent()
 	isFetch := r.Header.Get("Sec-Fetch-Mode") == "cors" || strings.HasPrefix(agent, "Bun/") || strings.HasPrefix(agent, "Deno/")
-	return isFetch && query.Has("offset") && !query.Has("page")
+	return isFetch && query.Has("offset") && !query.Has("page") && !query.Has("limit")
 }
 
 // serveAllPages streams page and all later pages up to the current end of the log, holding one page

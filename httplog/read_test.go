@@ -115,10 +115,10 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	for path, want := range map[string]string{
 		"/cm/feed?offset=x":                 "400 offset",
 		"/cm/feed?offset=":                  "400 empty",
-		"/cm/feed?offset=-1&offset=now":     "400 2 offsets",
-		"/cm/feed?live=sse":                 "400 needs an offset",
-		"/cm/feed?offset=-1&live=websocket": "400 long-poll or sse",
-		"/cm/other?offset=-1":               "404 there is no stream cm/other",
+		"/cm/feed?offset=-1&offset=now":     "400 appears 2 times",
+		"/cm/feed?live=sse":                 "400 requires an offset",
+		"/cm/feed?offset=-1&live=websocket": `400 "long-poll" or "sse"`,
+		"/cm/other?offset=-1":               "404 stream cm/other not found",
 		"/feed":                             "404 ",
 		"/":                                 "404 ",
 		"/cm/feed%20?offset=-1":             "404 ",
@@ -132,7 +132,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 	}
 	for _, method := range []string{http.MethodDelete, http.MethodPatch} {
 		a := s.do(method, "/cm/feed", "")
-		a.want(t, method, 405, "command line")
+		a.want(t, method, 405, "evtlog command")
 		if a.head.Get("Allow") == "" {
 			t.Errorf("%s: no Allow header", method)
 		}
@@ -309,7 +309,7 @@ func TestReadByTime(t *testing.T) {
 		}
 		s.get("/cm/feed?offset="+a.next()).want(t, "the offset after "+query, 200, "")
 	}
-	for query, want := range map[string]string{"from=soon": `from "soon"`, "from=1h&to=2h": "before", "from=1h&to=now&live=sse": "no end"} {
+	for query, want := range map[string]string{"from=soon": `from "soon"`, "from=1h&to=2h": "before", "from=1h&to=now&live=sse": "cannot be combined"} {
 		s.get("/cm/feed?"+query).want(t, query, 400, want)
 	}
 }

@@ -111,7 +111,9 @@ func TestOpenInterruptsAChangeOfItsStream(t *testing.T) {
 	if !ended.Load() {
 		t.Fatal("the program has opened the stream during an erasure")
 	}
-	wantError(t, wait.Receive(t, "the reply", result), "has opened the stream meanwhile; run the command again")
+	interrupted := wait.Receive(t, "the reply", result)
+	wantError(t, interrupted, "the server or program opened the stream")
+	wantError(t, interrupted, "; run the command again")
 }
 
 func TestOpenDoesNotDisturbARead(t *testing.T) {

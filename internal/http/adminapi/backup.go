@@ -48,14 +48,14 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, permission ope
 	}
 	omissions := a.flush(r.Context(), file, permission)
 	if len(omissions) > 0 { // a backup is most needed while something is broken
-		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", omissions)
+		a.cfg.Logger.Warn("backup is missing acknowledged records", "streams", omissions)
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
 	hidden := func(name evtlog.StreamName) bool { return !a.exposes(permission, name) }
 	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Warnings: omissions}); err != nil {
-		a.cfg.Logger.Error("the backup failed", "err", err)
+		a.cfg.Logger.Error("backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
 }
@@ -69,7 +69,7 @@ func (a *API) checkBucketOfBackup(file *filestore.Store, permission operation.Pe
 	streams, err := file.Streams()
 	for _, stream := range streams {
 		if stream.Floor.NeedsBucket() && a.exposes(permission, stream.Name) {
-			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
+			return fmt.Errorf("cannot back up %s: its records up to %s are in a bucket that is not configured; set archive.bucket", stream.Name, stream.Floor.Dropped)
 		}
 	}
 	return err
@@ -87,7 +87,7 @@ func (a *API) flush(ctx context.Context, file *filestore.Store, permission opera
 		case err != nil:
 			omissions = append(omissions, err.Error())
 		case cause != nil:
-			a.cfg.Logger.Warn("the backup may lack the newest positions of groups", "stream", streams[i].name, "err", cause)
+			a.cfg.Logger.Warn("backup may be missing the latest group positions", "stream", streams[i].name, "err", cause)
 		}
 	}
 	return omissions
@@ -152,7 +152,7 @@ func checkArchivedThrough(ctx context.Context, file *filestore.Store, name evtlo
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if w.Less(end) {
-		return fmt.Errorf("%s: its records up to %s are not all archived", name, end)
+		return fmt.Errorf("%s: some records up to %s are not archived", name, end)
 	}
 	return nil
 }
@@ -164,12 +164,12 @@ func (a *API) findEnds(ctx context.Context, file *filestore.Store, permission op
 	defer cancel()
 	names, err := a.streamsOfBackup(ctx, file)
 	if err != nil {
-		unknown = append(unknown, fmt.Sprintf("the streams could not all be listed: %v", err))
+		unknown = append(unknown, fmt.Sprintf("cannot list all streams: %v", err))
 	}
 	stored := len(names)
 	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(permission, name) })
 	if len(names) < stored {
-		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
+		unknown = append(unknown, "the backup omits streams that this server does not serve; to include them, use --data DIR instead of --server, or set http.tokens and use an admin token")
 	}
 	sys := a.newSystem(operation.Remove)
 	defer func() { _ = sys.Close(ctx) }() // nothing was written
@@ -184,7 +184,7 @@ func (a *API) findEnds(ctx context.Context, file *filestore.Store, permission op
 			return err
 		})
 		if err != nil {
-			unknown = append(unknown, fmt.Sprintf("%s: its newest records are unknown: %v", name, err))
+			unknown = append(unknown, fmt.Sprintf("%s: cannot determine the newest record: %v", name, err))
 			continue
 		}
 		streams = append(streams, ends)
@@ -240,7 +240,7 @@ func (a *API) flushStream(ctx context.Context, file *filestore.Store, ends strea
 		return err
 	}
 	if w.Less(ends.records.Archived) { // no wait would help
-		return errors.New(`the archive ends before the watermark in Redis; run "evtlog doctor"`)
+		return errors.New(`the archive is behind the watermark stored in Redis; run "evtlog doctor"`)
 	}
 	if a.archives(ends.name) {
 		stream, err := a.ownStream(ctx, ends.name)

@@ -77,11 +77,11 @@ func register[O operation.Request, R any](table decoders, run func(O, context.Co
 func (table decoders) decode(w http.ResponseWriter, r *http.Request) (call, error) {
 	// Requiring JSON blocks cross-site forms, even from browsers that send no Origin header.
 	if kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); kind != "application/json" {
-		return call{}, errors.New("its Content-Type is not application/json")
+		return call{}, errors.New("the Content-Type must be application/json")
 	}
 	name := r.URL.Query().Get("name")
 	if table[name] == nil {
-		return call{}, fmt.Errorf("its name %.40q is unknown", name)
+		return call{}, fmt.Errorf("unknown operation %.40q", name)
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxOperationBytes))
 	if err != nil {
@@ -95,7 +95,7 @@ func (table decoders) decode(w http.ResponseWriter, r *http.Request) (call, erro
 func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender) {
 	c, err := a.operations.decode(w, r)
 	if err != nil {
-		http.Error(w, fmt.Sprintf("the operation is rejected: %v; use the evtlog of this server's version", err), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("invalid admin request: %v; use the same evtlog version as the server", err), http.StatusBadRequest)
 		return
 	}
 	if from.Permission < c.Needs() {
@@ -108,7 +108,7 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 	ctx := tier.WithProgress(r.Context(), func(step string) { out.send(operation.Reply{Progress: step}) })
 	outcome := a.run(ctx, c, from.Permission)
 	if c.Needs() > operation.Read {
-		a.cfg.Logger.Info("an operation has run", "name", operation.Name(c.Request), "from", from.Name, "failed", outcome.Error != "")
+		a.cfg.Logger.Info("admin operation finished", "name", operation.Name(c.Request), "from", from.Name, "failed", outcome.Error != "")
 	}
 	out.send(operation.Reply{Outcome: outcome})
 }
@@ -139,11 +139,11 @@ func (a *API) run(ctx context.Context, c call, permission operation.Permission) 
 
 // interruptedError wraps the error of a cancelled operation with the reason for the cancellation.
 func (a *API) interruptedError(err error) error {
-	reason := "has opened the stream meanwhile"
+	reason := "opened the stream"
 	if a.stopping.Err() != nil {
 		reason = "is stopping"
 	}
-	return &exitcode.Error{Code: exitcode.Unavailable, Err: fmt.Errorf("the command was interrupted because the server or program %s; run the command again: %w", reason, err)}
+	return &exitcode.Error{Code: exitcode.Unavailable, Err: fmt.Errorf("the command was interrupted because the server or program %s: %w; run the command again", reason, err)}
 }
 
 func (a *API) checkup(op doctor.Checkup, ctx context.Context, sys *operation.System) ([]doctor.Diagnosis, error) { //nolint:revive // the order of a method expression

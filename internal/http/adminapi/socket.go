@@ -34,7 +34,7 @@ type socket struct {
 // If the socket cannot be created, ServeSocket logs the reason, because the process is useful without the socket.
 func (a *API) ServeSocket() {
 	if err := a.listen(); err != nil {
-		a.cfg.Logger.Warn("cannot create the admin socket, so commands with --data will not work while this process runs", "err", err)
+		a.cfg.Logger.Warn("cannot create the admin socket, commands with --data will fail", "err", err)
 	}
 }
 
@@ -86,7 +86,7 @@ func (s *socket) serve(listener net.Listener) {
 		}
 	}
 	if err := s.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-		s.log.Error("the admin socket has failed, so commands with --data will not work until a restart", "err", err)
+		s.log.Error("admin socket failed, commands with --data will fail until a restart", "err", err)
 	}
 	close(s.listenerClosed)
 	connections.Wait()
@@ -104,7 +104,7 @@ func (s *socket) stop(ctx context.Context) {
 	defer cancelReplies()
 	s.streams.Drain()
 	if err := s.server.Shutdown(replies); err != nil {
-		s.log.Warn("commands on the admin socket were disconnected", "err", errors.Join(err, s.server.Close()))
+		s.log.Warn("shutdown interrupted commands on the admin socket", "err", errors.Join(err, s.server.Close()))
 	}
 	<-s.listenerClosed // wait even if ctx has ended, because closing later could unlink the next owner's socket
 	select {

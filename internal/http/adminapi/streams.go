@@ -37,7 +37,7 @@ func (a *API) serveAppend(w http.ResponseWriter, r *http.Request) {
 	// The body is read before the stream is locked, so that a suspended client cannot delay the program's Open.
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAppendBytes))
 	if err != nil {
-		http.Error(w, fmt.Sprintf("read the records: %v; nothing was appended", err), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("nothing was appended: cannot read the request body: %v", err), http.StatusBadRequest)
 		return
 	}
 	r = r.Clone(r.Context())
@@ -73,7 +73,7 @@ func (a *API) withStream(ctx context.Context, name evtlog.StreamName, appends bo
 			return err
 		}
 		if stream == nil {
-			return fmt.Errorf("stream %s: %w; the first append creates it, unless the server's configuration says read_only", name, operation.ErrNotFound)
+			return fmt.Errorf("stream %s: %w; append a record to create the stream, unless it is configured as read_only", name, operation.ErrNotFound)
 		}
 		do(stream)
 		return nil

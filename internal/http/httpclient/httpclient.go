@@ -46,7 +46,7 @@ func New(server, token string) (*Client, error) {
 	base, err := url.Parse(server)
 	isHTTP := err == nil && base.Host != "" && (base.Scheme == "http" || base.Scheme == "https")
 	if !isHTTP {
-		return nil, errors.New("it is not the URL of a server; write it like http://127.0.0.1:4437")
+		return nil, errors.New("must be an http:// or https:// URL, such as http://127.0.0.1:4437")
 	}
 	return &Client{base: base, token: token, name: redact.URLs(base.String())}, nil
 }
@@ -140,7 +140,7 @@ func (s *Stream) call(ctx context.Context, r request) (reply, error) {
 func (r reply) nextOffset() (evtid.ID, error) {
 	switch text := r.header.Get("Stream-Next-Offset"); text {
 	case "":
-		return evtid.ID{}, errors.New(`the reply has no Stream-Next-Offset; check that the URL is that of "evtlog serve"`)
+		return evtid.ID{}, errors.New("the response has no Stream-Next-Offset header; check that the URL points to an evtlog server")
 	case "EVT00000000000":
 		return evtid.ID{}, nil
 	default:
@@ -159,8 +159,12 @@ type statusError struct {
 // Error implements error.
 func (e *statusError) Error() string {
 	text := fmt.Sprintf("%s replied %d %s: %.500s", e.server, e.status, http.StatusText(e.status), bytes.TrimSpace(e.body))
-	if e.status == http.StatusUnauthorized {
-		text += "; set $EVTLOG_TOKEN"
+	cause, _, _ := strings.Cut(text, "; ")
+	switch e.status { // the server's remedies for these statuses name HTTP headers
+	case http.StatusUnauthorized:
+		return cause + "; set $EVTLOG_TOKEN to a valid token"
+	case http.StatusGatewayTimeout:
+		return cause
 	}
 	return text
 }
@@ -240,7 +244,7 @@ func explainAppendError(err error, records int) error {
 	if provesNoEffect(err) {
 		return err
 	}
-	return fmt.Errorf("%w; the %d records of this request may have been appended: check with replay", err, records)
+	return fmt.Errorf(`the %d records of this request may have been appended: %w; check with "evtlog replay" before you retry`, records, err)
 }
 
 // provesNoEffect reports whether err shows that the server rejected a request or never received it.
@@ -366,10 +370,10 @@ func (c *Client) Run(ctx context.Context, op operation.Request, result any) (war
 	defer res.Body.Close()
 	outcome, err := readOutcome(ctx, json.NewDecoder(res.Body))
 	if err != nil {
-		return nil, explainOperationError(op, fmt.Errorf("read the reply of %s: %w", c.name, err))
+		return nil, explainOperationError(op, fmt.Errorf("cannot read the response from %s: %w", c.name, err))
 	}
 	if err := json.Unmarshal(outcome.Result, result); err != nil {
-		return nil, explainOperationError(op, fmt.Errorf("%s has sent an unknown result: %w; use the evtlog of the server's version", c.name, err))
+		return nil, explainOperationError(op, fmt.Errorf("cannot decode the result from %s: %w; use the same evtlog version as the server", c.name, err))
 	}
 	if outcome.Error != "" {
 		return outcome.Warnings, &exitcode.Error{Code: outcome.Code, Err: errors.New(outcome.Error)}
@@ -395,5 +399,5 @@ func explainOperationError(op operation.Request, err error) error {
 	if op.Needs() == operation.Read || provesNoEffect(err) {
 		return err
 	}
-	return fmt.Errorf("%w; the change may have been made, also in part: check it, or repeat the command", err)
+	return fmt.Errorf("the change may have been made, in whole or in part: %w; check the result, or run the command again", err)
 }

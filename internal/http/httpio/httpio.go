@@ -185,7 +185,7 @@ func IsLoopback(address string) bool {
 func LoopbackOnly(next http.Handler, hint string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !IsLoopback(r.Host) {
-			http.Error(w, fmt.Sprintf("the host %q is not localhost or a loopback address; %s", r.Host, hint), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("host %q is not localhost or a loopback address; %s", r.Host, hint), http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r)

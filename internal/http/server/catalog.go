@@ -113,7 +113,7 @@ func (c *catalog) listRedis(ctx context.Context) (names []evtlog.StreamName, err
 	for _, queue := range c.cfg.patternQueues() {
 		found, err := c.rt.List(ctx, queue)
 		if err != nil {
-			return nil, fmt.Errorf("serve: list the streams of %s/*: %w", queue, err)
+			return nil, fmt.Errorf("cannot list the streams matching %s/*: %w", queue, err)
 		}
 		names = append(names, found...)
 	}
@@ -130,11 +130,11 @@ func (c *catalog) listArchive(ctx context.Context, list archiveLister) (names []
 	defer cancel()
 	streams, err := list(ctx)
 	if err != nil && len(c.cfg.Archive.Nodes) > 0 {
-		c.log.Warn("the archive has not listed its streams; one that Redis lacks is opened at its first request", "err", err)
+		c.log.Warn("cannot list archived streams, opening them on first request instead", "err", err)
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("serve: list the archived streams: %w", err)
+		return nil, fmt.Errorf("cannot list the archived streams: %w", err)
 	}
 	for _, s := range streams {
 		if s.Floor.HasRecords(s.Watermark) {
@@ -241,7 +241,7 @@ func (c *catalog) delete(ctx context.Context, stream *runtime.Stream) error {
 	}
 	defer unlock()
 	if c.lookUp(name) != stream {
-		return fmt.Errorf("delete %s: another request has deleted it meanwhile: %w", name, evtlog.ErrStopped)
+		return fmt.Errorf("stream %s was already deleted by another request: %w", name, evtlog.ErrStopped)
 	}
 	if err := stream.Delete(ctx); err != nil {
 		return err
@@ -291,7 +291,7 @@ func (c *catalog) createReserved(ctx context.Context, settings Stream) (*runtime
 	if err := stream.Admin().Create(ctx); err != nil {
 		return nil, c.abort(ctx, stream, err)
 	}
-	c.log.Info("a request has created a stream", "stream", settings.Name)
+	c.log.Info("stream created", "stream", settings.Name)
 	return c.finishStart(ctx, stream)
 }
 
@@ -352,7 +352,7 @@ func (c *catalog) lock(ctx context.Context, name evtlog.StreamName) (unlock func
 		select {
 		case <-other.(chan struct{}):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("serve: another request opens or deletes %s: %w", name, context.Cause(ctx))
+			return nil, fmt.Errorf("another request is still opening or deleting stream %s: %w", name, context.Cause(ctx))
 		}
 	}
 }
@@ -379,7 +379,7 @@ func (c *catalog) reserve(name evtlog.StreamName) error {
 		}
 	}
 	if count >= cmp.Or(c.cfg.MaxStreams, defaultMaxStreams) {
-		return fmt.Errorf("%w: %s was not created, because the patterns of this server have %d streams; delete one, or raise max_streams",
+		return fmt.Errorf("%w: cannot create %s, because %d streams already match this server's patterns; delete a stream, or raise max_streams",
 			httplog.ErrTooManyStreams, name, count)
 	}
 	c.served[name] = nil

@@ -122,7 +122,7 @@ func (h HTTP) scheme() string {
 	return "http"
 }
 
-const cleartextWarning = "tokens cross the network in cleartext; set http.cert and http.key, or put a proxy with TLS in front"
+const cleartextWarning = "tokens are sent in cleartext; set http.cert and http.key, or run the server behind a TLS proxy"
 
 func (h HTTP) cleartextTokens() bool { return h.Cert == "" && !httpio.IsLoopback(h.Listen) }
 
@@ -139,7 +139,7 @@ func Load(path string, environ func(string) (string, bool)) (Config, error) {
 	if path != "" {
 		text, err := os.ReadFile(path)
 		if err != nil {
-			return c, fmt.Errorf("serve: read the configuration: %w", err)
+			return c, fmt.Errorf("cannot read the configuration file: %w", err)
 		}
 		if err := decodeYAML(text, &c); err != nil {
 			return c, &evtlog.ConfigError{Field: path, Reason: err.Error(), Hint: "see examples/serve.yaml for all keys", Err: err}
@@ -176,7 +176,7 @@ func (c Config) validate() error {
 		}
 	}
 	if c.StopTimeout < 0 {
-		return configError("stop_timeout", c.StopTimeout.String(), "it is negative", "leave it out for the default")
+		return configError("stop_timeout", c.StopTimeout.String(), "must not be negative", "omit it to use the default")
 	}
 	return nil
 }
@@ -191,21 +191,21 @@ func (c Config) checkStreams() error {
 			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), err.Error(), "")
 		}
 		if c.shadowedByRoute(s) {
-			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
+			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), "the name is reserved for one of the server's own endpoints", "choose another name")
 		}
 		if err := s.retention().Check(); err != nil {
-			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
+			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set at most one of keep_last and keep_for", Err: err}
 		}
 	}
 	switch {
 	case len(c.Streams) == 0:
-		return configError("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
+		return configError("streams", "", "at least one stream is required", "name the streams to serve, for example: evtlog serve --data DIR shop/orders")
 	case c.HTTP.hasConsole() && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
-		return configError("http.console", "true", "the queue console of the streams has the path of the console", "set it to false")
+		return configError("http.console", "true", "streams named console/* conflict with the console's URL path", "rename the streams, or set http.console to false")
 	case c.MaxStreams < 0:
-		return configError("max_streams", fmt.Sprint(c.MaxStreams), "it is negative", "leave it out for the default")
+		return configError("max_streams", fmt.Sprint(c.MaxStreams), "must not be negative", "omit it to use the default")
 	case c.MaxStreams > 0 && len(c.patternQueues()) == 0:
-		return configError("max_streams", fmt.Sprint(c.MaxStreams), "it limits the streams of patterns, and streams has no pattern", "add one such as shop/*, or leave it out")
+		return configError("max_streams", fmt.Sprint(c.MaxStreams), "applies only to stream patterns, but no pattern is configured", "add a pattern such as shop/* to streams, or remove max_streams")
 	}
 	return nil
 }
@@ -213,15 +213,15 @@ func (c Config) checkStreams() error {
 func (c Config) checkArchive() error {
 	switch {
 	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
-		return configError("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
+		return configError("data", string(c.Data), "a data directory contains its own archive", "set only one of data, archive.file and archive.nodes")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
-		return configError("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+		return configError("archive", c.Archive.File, "archive.file and archive.nodes cannot both be set", "remove one of them")
 	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
-		return configError("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
+		return configError("archive.nodes", "", "required when archive.ca, archive.cert or archive.key is set", "list the archive nodes, or remove the TLS settings")
 	case c.Archive.Bucket != "" && !c.Archive.configured():
-		return configError("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+		return configError("archive.bucket", "", "a bucket requires an archive", "set archive.file or archive.nodes")
 	case c.Archive.Bucket == "" && c.Data == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
-		return configError("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
+		return configError("archive.bucket", "", "required when archive.upload_every or archive.local is set", "configure a bucket, or remove those settings")
 	}
 	return nil
 }
@@ -232,11 +232,11 @@ func (c Config) checkPorts() error {
 	}
 	switch {
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
-		return configError("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
+		return configError("http.cert", c.HTTP.Cert, "TLS requires a certificate and its private key", "set both http.cert and http.key")
 	case c.HTTP.Tokens == "" && !httpio.IsLoopback(c.HTTP.Listen):
-		return configError("http.listen", c.HTTP.Listen, "each client that reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
+		return configError("http.listen", c.HTTP.Listen, "without tokens, anyone who can reach this address could read and append", "set http.tokens, or listen on 127.0.0.1")
 	case c.Health.Listen == c.HTTP.Listen && !strings.HasSuffix(c.HTTP.Listen, ":0"):
-		return configError("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
+		return configError("health.listen", c.Health.Listen, "must differ from http.listen", `choose another port, or "off"`)
 	case c.Health.Listen == "off":
 		return checkListen("http.listen", c.HTTP.Listen)
 	}
@@ -250,7 +250,7 @@ func checkListen(field, address string) error {
 		_, err = net.LookupPort("tcp", port)
 	}
 	if err != nil {
-		return &evtlog.ConfigError{Field: field, Value: address, Reason: err.Error(), Hint: "write host:port, such as 127.0.0.1:4437", Err: err}
+		return &evtlog.ConfigError{Field: field, Value: address, Reason: err.Error(), Hint: "use the form host:port, such as 127.0.0.1:4437", Err: err}
 	}
 	return nil
 }
@@ -269,7 +269,7 @@ func applyEnvironment(c *Config, environ func(string) (string, bool)) error {
 		}
 		k.value.SetZero()
 		if err := decodeYAML([]byte(text), k.value.Addr().Interface()); err != nil {
-			return &evtlog.ConfigError{Field: "$" + k.variable(), Reason: err.Error(), Hint: fmt.Sprintf("write it as the value of %s in the file", k.path), Err: err}
+			return &evtlog.ConfigError{Field: "$" + k.variable(), Reason: err.Error(), Hint: fmt.Sprintf("use the same YAML syntax as for %s in the configuration file", k.path), Err: err}
 		}
 	}
 	return nil
@@ -319,7 +319,7 @@ func matches(selector, stream evtlog.StreamName) bool {
 func checkSelector(selector evtlog.StreamName) error {
 	switch {
 	case strings.Contains(strings.TrimSuffix(string(selector), "/*"), "*"):
-		return errors.New("a * stands only for the whole name after a queue, as in shop/*")
+		return errors.New("the wildcard * must be the whole name after the slash, as in shop/*")
 	case isPattern(selector):
 		return keyspace.CheckQueue(selector.Queue())
 	}

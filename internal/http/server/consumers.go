@@ -57,7 +57,7 @@ func (c Config) checkConsumers() error {
 func (c Config) checkConsumer(consumer Consumer) error {
 	stream, served := c.streamSettings(consumer.Stream)
 	if !served || checkSelector(consumer.Stream) != nil {
-		return &evtlog.ConfigError{Field: "stream", Value: string(consumer.Stream), Reason: "it is not served", Hint: "add it to streams"}
+		return &evtlog.ConfigError{Field: "stream", Value: string(consumer.Stream), Reason: "not served by this server", Hint: "add the stream to the streams list"}
 	}
 	if err := consumer.check(stream, c.Archive.configured()); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (c Config) checkConsumer(consumer Consumer) error {
 
 func (c Consumer) check(stream Stream, archived bool) error {
 	if c.Delay != nil && *c.Delay < 0 {
-		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "it must not be negative"}
+		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "must not be negative"}
 	}
 	lifetime := lifecycle.Lifetime{Stream: stream.Name, Retention: stream.retention(), Expire: time.Duration(stream.Expire), Archived: archived}
 	if err := lifetime.CheckDelay(c.delay()); err != nil {
@@ -96,7 +96,7 @@ func (c *catalog) startConsumers(ctx context.Context, stream *runtime.Stream) er
 			continue
 		}
 		if _, err := stream.Group(consumer.Group).Consume(ctx, c.pushHandlers[i], consumer.config()); err != nil {
-			return fmt.Errorf("serve: consumers[%d]: %w", i, consumer.explainDelayError(err))
+			return fmt.Errorf("consumers[%d]: %w", i, consumer.explainDelayError(err))
 		}
 	}
 	return nil
@@ -119,8 +119,8 @@ func (c Consumer) explainDelayError(err error) error {
 		return err
 	}
 	return &evtlog.ConfigError{
-		Field: "delay", Reason: "it is missing, but " + rejected.Reason,
-		Hint: `give the same delay, or write "delay: 0s" to send all waiting records now`,
+		Field: "delay", Reason: "not set, but " + rejected.Reason,
+		Hint: `set the same delay, or set "delay: 0s" to deliver all waiting records now`,
 	}
 }
 
@@ -128,12 +128,12 @@ func (c Consumer) explainDelayError(err error) error {
 // secret.
 func (c Consumer) describe() string {
 	to, _ := url.Parse(c.Push) // check has accepted it
-	text := fmt.Sprintf("%s goes to %s as the group %s", c.Stream, to.Host, c.Group)
+	text := fmt.Sprintf("%s is delivered to %s by group %s", c.Stream, to.Host, c.Group)
 	if delay := c.delay(); delay > 0 {
-		text += fmt.Sprintf(", each record after %s", delay)
+		text += fmt.Sprintf(", delayed by %s", delay)
 	}
 	if c.Ordered {
-		text += ", in the order of each key"
+		text += ", ordered by key"
 	}
 	if c.Secret == "" {
 		text += ", unsigned"

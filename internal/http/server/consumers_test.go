@@ -36,7 +36,7 @@ func TestConsumersAreChecked(t *testing.T) {
 	for consumer, want := range map[string]string{
 		`stream: q/t, group: g, push: "http://w"`:                   "not served",
 		`stream: q/s, push: "http://w"`:                             "group",
-		`stream: q/s, group: g, push: "w:80/hidden"`:                "not an http://",
+		`stream: q/s, group: g, push: "w:80/hidden"`:                "must be an http://",
 		`stream: q/s, group: g, push: "http://w", secret: hidden12`: "openssl",
 		`stream: q/s, group: g, push: "http://w", workers: -1`:      "Workers",
 	} {

@@ -41,9 +41,9 @@ func (c Config) Check() (string, error) {
 	}
 	var b columnWriter
 	address := c.HTTP.scheme() + "://" + c.HTTP.Listen
-	who := "for all users of this host"
+	who := "(no authentication, open to all users of this host)"
 	if tokens := s.tokens.Load(); tokens != nil {
-		who = fmt.Sprintf("for the bearers of %d tokens", len(*tokens))
+		who = fmt.Sprintf("(authentication required, tokens: %d)", len(*tokens))
 	}
 	b.add("http", "%s %s", address, who)
 	if c.HTTP.cleartextTokens() {
@@ -75,20 +75,20 @@ func (c Config) describeStreams(b *columnWriter) {
 			b.add("", "%s", stream.Durability.describe())
 		}
 		if c.inProcess() && !stream.ReadOnly && !stream.Durability.waitsForArchive() {
-			b.add("warning", "a crash loses the acknowledged records of %s that are not archived yet", stream.Name)
+			b.add("warning", "a crash loses acknowledged records of %s that are not yet archived", stream.Name)
 		}
 		if isPattern(stream.Name) && !stream.ReadOnly {
-			b.add("", "its streams begin with their first append or PUT; all patterns may have %d", cmp.Or(c.MaxStreams, defaultMaxStreams))
+			b.add("", "streams are created by their first append or PUT, up to %d across all patterns", cmp.Or(c.MaxStreams, defaultMaxStreams))
 		}
 		if stream.Expire > 0 {
-			b.add("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
+			b.add("expire", "records of %s are permanently deleted after %s", stream.Name, time.Duration(stream.Expire))
 		}
 	}
 	for _, consumer := range c.Consumers {
 		b.add("push", "%s", consumer.describe())
 	}
 	if c.Archive.Bucket != "" {
-		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
+		b.add("bucket", "long-term history is stored as Parquet in %s", c.Archive.Bucket)
 	}
 }
 
@@ -113,14 +113,14 @@ func (c Config) checkComponents() error {
 	}
 	for i, s := range c.Streams {
 		if err := s.config(unopened).Check(); err != nil {
-			return fmt.Errorf("serve: streams[%d]: %w", i, err)
+			return fmt.Errorf("streams[%d]: %w", i, err)
 		}
 		if slices.ContainsFunc(c.Streams[:i], func(other Stream) bool { return other.Name == s.Name }) {
-			return fmt.Errorf("serve: streams[%d]: the stream %s is declared twice; declare it once", i, s.Name)
+			return fmt.Errorf("streams[%d]: stream %s is declared twice; remove one declaration", i, s.Name)
 		}
 	}
 	if _, err := httplog.New(nil, httplog.Options{Authorize: httplog.Public, Origins: c.HTTP.Origins, MaxLive: c.HTTP.MaxLive}); err != nil {
-		return fmt.Errorf("serve: http: %w", err)
+		return fmt.Errorf("http: %w", err)
 	}
 	if c.Data != "" {
 		return nil // Start creates the directories
@@ -132,31 +132,31 @@ func (c Config) checkComponents() error {
 func (r Redis) describe() (string, error) {
 	addresses, err := redislog.Config{URL: r.URL}.Addresses()
 	if err != nil {
-		return "", fmt.Errorf("serve: redis.url: %w", err)
+		return "", fmt.Errorf("redis.url: %w", err)
 	}
 	return strings.Join(addresses, ", "), nil
 }
 
 func (s Stream) describe(a Archive) string {
 	if s.ReadOnly {
-		return "is read; other programs append and trim"
+		return "is read-only: this server does not append to it or trim it"
 	}
 	switch {
 	case s.KeepLast > 0:
-		return fmt.Sprintf("keeps the last %d records in Redis%s", s.KeepLast, a.describe("; older ones go to"))
+		return fmt.Sprintf("keeps the last %d records in Redis%s", s.KeepLast, a.describe())
 	case s.KeepFor > 0:
-		return fmt.Sprintf("keeps the records of the last %s in Redis%s", s.KeepFor, a.describe("; older ones go to"))
+		return fmt.Sprintf("keeps the records of the last %s in Redis%s", s.KeepFor, a.describe())
 	}
-	return "keeps all records in Redis" + a.describe(" and copies them to")
+	return "keeps all records in Redis" + a.describe()
 }
 
-// describe returns how followed by the archive, or "" if no archive is configured.
-func (a Archive) describe(how string) string {
+// describe returns a clause that names the archive, or "" if no archive is configured.
+func (a Archive) describe() string {
 	switch {
 	case a.File != "":
-		return how + " the archive " + a.File
+		return " and is archived to " + a.File
 	case len(a.Nodes) > 0:
-		return how + " the archive nodes " + strings.Join(a.Nodes, ", ")
+		return " and is archived to the nodes " + strings.Join(a.Nodes, ", ")
 	}
 	return ""
 }
@@ -191,14 +191,14 @@ func (s *Server) describeRedis(b *columnWriter) {
 	switch {
 	case s.cfg.inProcess():
 		b.add("redis", "%s", s.directory.DescribeRedis())
-		b.add("crash", "%s", s.describeSurvival("records in the archive survive; newer records are lost, even if they were acknowledged"))
-		b.add("", "groups and idempotency keys are restored from the archive; the last records may be delivered again")
+		b.add("crash", "%s", s.describeSurvival("archived records survive a crash, but newer records are lost even if acknowledged"))
+		b.add("", "groups and idempotency keys are restored, and recent records may be redelivered")
 	case s.cfg.Archive.configured():
 		b.add("redis", "%s", s.redisHosts)
-		b.add("crash", "%s", s.describeSurvival("archived records, groups and idempotency keys survive; newer records are as durable as that Redis"))
+		b.add("crash", "%s", s.describeSurvival("archived records, groups and idempotency keys survive a crash, and newer records are as durable as your Redis"))
 	default:
 		b.add("redis", "%s", s.redisHosts)
-		b.add("crash", "records and groups are as durable as that Redis; there is no archive")
+		b.add("crash", "no archive is configured, so records and groups are only as durable as your Redis")
 	}
 }
 
@@ -209,7 +209,7 @@ func (s *Server) describeSurvival(weaker string) string {
 			return weaker
 		}
 	}
-	return "every acknowledged record survives: the reply waits for the archive"
+	return "every acknowledged record survives a crash"
 }
 
 // columnWriter builds text with a label column, and redacts credentials in URLs.

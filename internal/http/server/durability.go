@@ -23,7 +23,7 @@ func (d *Durability) UnmarshalText(text []byte) error {
 	case isBatch && err == nil && records > 0:
 		*d = Durability(runtime.Batch(records))
 	default:
-		return errors.New("unknown durability; write commit, or batch:N with a positive number of records, such as batch:100")
+		return errors.New("unknown durability; use commit, or batch:N with a positive number of records, such as batch:100")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (s *Server) listenForProbes() (*listener, error) {
 	}
 	var handler http.Handler = &s.probes
 	if httpio.IsLoopback(socket.Addr().String()) {
-		handler = httpio.LoopbackOnly(handler, "set health.listen to a network address to serve other names")
+		handler = httpio.LoopbackOnly(handler, "set health.listen to a non-loopback address to accept other host names")
 	}
 	return s.serve(socket, handler, nil), nil
 }
@@ -62,7 +62,7 @@ func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls
 	go func() {
 		defer close(l.done)
 		if err := serve(socket); !errors.Is(err, http.ErrServerClosed) {
-			s.fail(fmt.Errorf("serve: %s: %w", l.address, err))
+			s.fail(fmt.Errorf("listener on %s failed: %w", l.address, err))
 		}
 	}()
 	return l
@@ -72,7 +72,7 @@ func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls
 // not an error, because any slow client can cause it.
 func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 	if err := l.server.Shutdown(ctx); err != nil {
-		log.Warn("requests were cut off", "address", l.address, "err", errors.Join(err, l.server.Close()))
+		log.Warn("shutdown interrupted HTTP requests", "address", l.address, "err", errors.Join(err, l.server.Close()))
 	}
 	<-l.done
 }

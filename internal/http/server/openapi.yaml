@@ -3,8 +3,9 @@ info:
   title: evtlog
   version: "1"
   description: >-
-    Append to, read and follow the streams of `evtlog serve`. A record's id is also its offset: keep the last one, and
-    ask for the records after it. Errors are plain text that says what to do.
+    Append to, read and follow the streams of an evtlog server. Every record has an ID, which also serves as an offset.
+    To read a whole stream, start at offset `-1` and send the `Stream-Next-Offset` of each response as the next offset.
+    Error responses are plain text.
 servers:
   - url: .
 security:
@@ -17,12 +18,12 @@ paths:
       - name: stream
         in: path
         required: true
-        description: The name of the stream. Its slash may be sent as it is, or as %2F.
+        description: The stream name. The slash may be sent literally or as %2F.
         example: shop/orders
         schema: {type: string}
       - name: key
         in: query
-        description: Limits the request to the records of one key, of at most 256 bytes. An append gives its records this key.
+        description: A record key of up to 256 bytes. A read returns only that key's records, and an append stores its records under the key.
         schema: {type: string, minLength: 1, maxLength: 256}
     get:
       operationId: read
@@ -30,41 +31,45 @@ paths:
       parameters:
         - name: offset
           in: query
-          description: The id after which to read, `-1` for the beginning, or `now` for the end. A live read needs it, or `from`.
+          description: Read the records after this ID. Use `-1` for the beginning or `now` for the end. A live read requires `offset` or `from`.
           schema: {type: string, minLength: 1}
         - name: from
           in: query
-          description: The first id or time, such as `2h`, `yesterday` or an RFC 3339 instant. An offset other than `-1` overrides it.
+          description: The inclusive start of the range, as an ID or a time such as `2h`, `yesterday` or an RFC 3339 timestamp. Ignored if `offset` is an ID or `now`.
           schema: {type: string}
         - name: to
           in: query
-          description: The last id or time. It excludes `live`.
+          description: The inclusive end of the range, as an ID or a time. Cannot be combined with `live`.
           schema: {type: string}
+        - name: limit
+          in: query
+          description: The maximum number of records to return. The response never exceeds one page. Cannot be combined with `live=sse`.
+          schema: {type: integer, minimum: 1}
         - name: live
           in: query
-          description: Waits for records. A long-poll lasts up to 20 s, server-sent events a minute.
+          description: Wait for new records. A long poll waits for up to 20 seconds, and a stream of server-sent events stays open for one minute.
           schema: {type: string, enum: [long-poll, sse]}
         - name: cursor
           in: query
-          description: The last Stream-Cursor, so that caches do not repeat a reply.
+          description: The `Stream-Cursor` of the previous response, which prevents a caching proxy from serving that response again.
           schema: {type: string}
         - name: page
           in: query
-          description: Limits the reply to one page. Without it, JavaScript's fetch with an `offset` gets all records in one reply.
+          description: Return a single page. Without `page` or `limit`, a JavaScript `fetch` with an `offset` receives all remaining records in one response.
           schema: {type: boolean, enum: [true]}
         - name: Last-Event-ID
           in: header
-          description: With `live=sse`, overrides the offset.
+          description: Overrides `offset` when `live=sse`. An `EventSource` sends this header when it reconnects.
           schema: {type: string}
         - name: If-None-Match
           in: header
-          description: The ETag of an earlier page.
+          description: The `ETag` of an earlier response. The status is 304 if the page has not changed.
           schema: {type: string}
       responses:
         "200":
-          description: A page has up to 1,000 records or about 1 MiB, the oldest first. A short page is not the end; Stream-Up-To-Date is.
+          description: A page of up to 1,000 records or about 1 MiB, oldest first. Any page can be shorter, so continue until a response contains `Stream-Up-To-Date`.
           headers:
-            Stream-Next-Offset: {description: Where to continue. Server-sent events have it as their id., schema: {$ref: "#/components/schemas/ID"}}
+            Stream-Next-Offset: {description: The offset for the next read. Server-sent events carry the offset as their event ID instead., schema: {$ref: "#/components/schemas/ID"}}
             Stream-Up-To-Date: {$ref: "#/components/headers/UpToDate"}
             Stream-Cursor: {$ref: "#/components/headers/Cursor"}
             ETag: {schema: {type: string}}
@@ -72,15 +77,15 @@ paths:
             application/json:
               schema: {type: array, items: {$ref: "#/components/schemas/Record"}}
             text/event-stream:
-              schema: {type: string, description: Messages of the type `data` have an array of records. Those of the type `control` have the offset.}
+              schema: {type: string, description: A `data` event contains an array of records. A `control` event contains the next offset.}
         "204":
-          description: The long-poll has ended without a record. Repeat it.
+          description: The long poll timed out before a record arrived. Poll again from `Stream-Next-Offset`.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
             Stream-Up-To-Date: {$ref: "#/components/headers/UpToDate"}
             Stream-Cursor: {$ref: "#/components/headers/Cursor"}
         "304":
-          description: The page still has that ETag.
+          description: The page has not changed.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
             Stream-Up-To-Date: {$ref: "#/components/headers/UpToDate"}
@@ -89,70 +94,70 @@ paths:
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "410":
-          description: Records after the offset are gone, or the offset is beyond the end. The header says where the log continues.
+          description: Records after the offset were permanently removed, or the offset is beyond the end of the stream. You can resume from `Stream-Next-Offset`.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
           content: {text/plain: {schema: {type: string}}}
         "503": {$ref: "#/components/responses/Unavailable"}
     head:
       operationId: last
-      summary: Get the id of the last record of the stream, or of a key
+      summary: Get the ID of the last record of a stream or key
       responses:
         "200":
-          description: The header has the id.
+          description: The `Stream-Next-Offset` header contains the ID.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
-        default: {description: "As for GET, without the text."}
+        default: {description: "The same errors as for GET, without a body."}
     put:
       operationId: create
-      summary: Create a stream that a pattern of the server allows, or check that it exists
+      summary: Create a stream that matches a configured pattern, unless the stream already exists
       requestBody:
-        description: The first events, as for a POST. A write-only token that sends events gets 403.
+        description: Optional initial events, in the same format as for POST. With a write-only token, sending events fails with 403.
         content: {application/json: {schema: {nullable: true}}}
       responses:
         "200":
-          description: The stream exists. A write-only token gets this status for a new stream too.
+          description: The stream already exists. A write-only token receives this status even if the stream was created.
           headers:
             Stream-Next-Offset: {description: Absent for a write-only token., schema: {$ref: "#/components/schemas/ID"}}
         "201":
           description: The stream was created.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
-        "409": {description: "Nothing was appended, because the stream already has records.", content: {text/plain: {schema: {type: string}}}}
-        default: {description: As for POST., content: {text/plain: {schema: {type: string}}}}
+        "409": {description: "Nothing was appended, because the stream already contains records.", content: {text/plain: {schema: {type: string}}}}
+        default: {description: The same errors as for POST., content: {text/plain: {schema: {type: string}}}}
     post:
       operationId: append
       summary: Append an event, or a batch of events
       parameters:
         - name: if-last
           in: query
-          description: Appends only if this is the last id of the key, or of the stream. `-1` means that there must be no record.
+          description: Append only if the last record of the key (or of the stream, without `key`) has this ID. Use `-1` to require that no record exists.
           schema: {type: string, minLength: 1}
         - name: wait
           in: query
-          description: Replies only once the records are archived. On the in-process Redis, every append does that.
+          description: Respond only after the records are archived. A stream with commit durability, the default with the in-process Redis, always waits.
           schema: {type: string, enum: [archive]}
         - name: records
           in: query
-          description: The body has records as a read returns them, not events. Their `id` and `at` are ignored.
+          description: The body contains complete records in the format that a read returns, instead of events. Their `id` and `at` are ignored.
           schema: {type: boolean, enum: [true]}
         - name: Idempotency-Key
           in: header
-          description: For five minutes by default, a request with the same value writes nothing and gets the first id. It must have the same records.
+          description: A unique value that makes the request safe to retry. For five minutes by default, a retry with the same value and records appends nothing and returns the original ID.
           schema: {type: string, minLength: 1}
         - name: Producer-Id
           in: header
-          description: The name of an idempotent producer. It counts its epoch and numbers for each `key` separately. It needs the next two headers, and excludes `Idempotency-Key` and `if-last`.
+          description: The name of an idempotent producer. Epochs and sequence numbers are tracked separately for each `key` parameter. Requires `Producer-Epoch` and `Producer-Seq`, and cannot be combined with `Idempotency-Key` or `if-last`.
           schema: {type: string, minLength: 1, maxLength: 256}
-        - {name: Producer-Epoch, in: header, description: A higher epoch fences the lower ones., schema: {type: integer, minimum: 0}}
-        - {name: Producer-Seq, in: header, description: "The number of the batch in its epoch, from 0.", schema: {type: integer, minimum: 0}}
+        - {name: Producer-Epoch, in: header, description: The producer's epoch. Starting a higher epoch fences all lower epochs., schema: {type: integer, minimum: 0}}
+        - {name: Producer-Seq, in: header, description: "The sequence number of the batch within its epoch, starting at 0.", schema: {type: integer, minimum: 0}}
         - {name: Content-Encoding, in: header, schema: {type: string, enum: [gzip, identity]}}
       requestBody:
         required: true
         description: >-
-          Up to 8 MiB. Any JSON value is an event, and an array or NDJSON is a batch. A batch is atomic up to 500 events of
-          1 MiB together. With the `ce-` headers of a CloudEvent the body is one event, and the headers are its fields.
-          Such a body may have any content type. If it is not JSON, the field `ce-data` stores its bytes unchanged.
+          A JSON value is one event, and a JSON array or NDJSON is a batch. The body is limited to 8 MiB. A batch of up
+          to 500 events and 1 MiB is appended atomically. A request with `ce-` headers is a single CloudEvent of any
+          content type. Its headers are stored as fields, and a body that is not JSON is stored in the field `ce-data`.
         content:
           application/json:
             schema: {nullable: true}
@@ -161,55 +166,55 @@ paths:
             schema: {type: string}
       responses:
         "200":
-          description: The new batch of a producer was appended. Its repeat gets 204.
+          description: A new batch from an idempotent producer was appended. A duplicate batch receives 204.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
             Producer-Epoch: {schema: {type: integer}}
-            Producer-Seq: {description: The highest confirmed batch., schema: {type: integer}}
+            Producer-Seq: {description: The highest acknowledged sequence number., schema: {type: integer}}
         "204":
-          description: The records were appended. The header has the id of the last one.
+          description: The records were appended. `Stream-Next-Offset` is the ID of the last record.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
             Idempotent-Replayed:
-              description: Present if an earlier request with this `Idempotency-Key` has appended the records, and this one nothing.
+              description: Present if the request was a duplicate, whose records an earlier request had already appended.
               schema: {type: string, enum: ["true"]}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "404": {$ref: "#/components/responses/NotFound"}
         "405": {description: The stream is read-only., content: {text/plain: {schema: {type: string}}}}
-        "408": {description: The body came too slowly., content: {text/plain: {schema: {type: string}}}}
-        "409": {description: "Nothing was appended. A producer's batch `Producer-Expected-Seq` is missing, or the first append with this `Idempotency-Key` was lost or erased, or the stream is `strict` and another writer has appended above the record's id.", content: {text/plain: {schema: {type: string}}}}
+        "408": {description: The server timed out reading the body. Nothing was appended., content: {text/plain: {schema: {type: string}}}}
+        "409": {description: "Nothing was appended. Either the producer skipped the batch named in `Producer-Expected-Seq`, the original append with this `Idempotency-Key` was lost or erased, or another writer appended a higher ID to a `strict` stream.", content: {text/plain: {schema: {type: string}}}}
         "412":
-          description: Nothing was appended, because `if-last` does not hold. The header has the last id.
+          description: Nothing was appended, because the `if-last` precondition failed. `Stream-Next-Offset` is the actual last ID.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
           content: {text/plain: {schema: {type: string}}}
         "413": {description: "The body, the batch or an event is too large.", content: {text/plain: {schema: {type: string}}}}
         "415": {description: The content type or encoding is not supported. Only a CloudEvent may have any content type., content: {text/plain: {schema: {type: string}}}}
-        "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for other records, or a producer repeats a batch that was lost or erased.", content: {text/plain: {schema: {type: string}}}}
-        "424": {description: "Only the first events of a long batch were appended. The text says how many.", content: {text/plain: {schema: {type: string}}}}
+        "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for different records, or a producer retried a batch that was lost or erased.", content: {text/plain: {schema: {type: string}}}}
+        "424": {description: "Only the first events of a large batch were appended. The response body reports how many.", content: {text/plain: {schema: {type: string}}}}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504":
-          description: The records may have been appended. Repeat the request only if it has an Idempotency-Key or a producer.
+          description: The records may have been appended. Retry only if the request has an `Idempotency-Key` or producer headers.
           content: {text/plain: {schema: {type: string}}}
   /backup.tar:
     get:
       operationId: backup
-      summary: Get the input of `evtlog backup`; needs an admin token for all streams
+      summary: Download the data for `evtlog backup` (requires an admin token)
       responses:
         "200":
-          description: The objects of the bucket, then the records of the archive.
+          description: A tar file that contains the bucket's objects, followed by the archived records.
           content: {application/x-tar: {schema: {type: string, format: binary}}}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {description: The token is not an admin token., content: {text/plain: {schema: {type: string}}}}
         "404": {description: The server has no archive file., content: {text/plain: {schema: {type: string}}}}
-        "409": {description: Records are in a bucket that the server was not given., content: {text/plain: {schema: {type: string}}}}
+        "409": {description: Some records are in a bucket that is not configured on this server., content: {text/plain: {schema: {type: string}}}}
   /operation.json:
     post:
       operationId: operation
-      summary: Run a command of `evtlog` of the same version; not for other clients
-      description: Needs a token that reads all streams, and for a change an admin token.
+      summary: Run an administrative command (internal)
+      description: Reserved for the `evtlog` command of the same version. Requires read access to all streams, and an admin token to make changes.
       parameters:
         - name: name
           in: query
@@ -218,11 +223,11 @@ paths:
       requestBody: {required: true, content: {application/json: {schema: {type: object}}}}
       responses:
         "200":
-          description: Lines of progress, then one with the result or the error.
+          description: Progress updates, one per line, followed by a line with the result or the error.
           content: {application/x-ndjson: {schema: {type: string}}}
         "400": {description: The operation or one of its fields is unknown., content: {text/plain: {schema: {type: string}}}}
         "401": {$ref: "#/components/responses/Unauthorized"}
-        "403": {description: "The token does not allow it, or another site has sent it.", content: {text/plain: {schema: {type: string}}}}
+        "403": {description: "The token does not allow the operation, or the request is cross-origin.", content: {text/plain: {schema: {type: string}}}}
 components:
   securitySchemes:
     bearer: {type: http, scheme: bearer}
@@ -238,22 +243,22 @@ components:
         at: {type: string, format: date-time}
         key: {type: string}
         data: {description: The event., nullable: true}
-        fields: {description: The other fields., type: object, additionalProperties: {type: string}}
+        fields: {description: All fields other than the key and the event., type: object, additionalProperties: {type: string}}
         fields_base64:
-          description: Pairs of name and value, in place of `fields` if one is not UTF-8.
+          description: Base64-encoded name and value pairs. Replaces `fields` if any name or value is not valid UTF-8.
           type: array
           items: {type: array, minItems: 2, maxItems: 2, items: {type: string, format: byte}}
   headers:
-    NextOffset: {required: true, description: EVT00000000000 means no record., schema: {$ref: "#/components/schemas/ID"}}
-    UpToDate: {description: Present if the read has reached the end., schema: {type: boolean}}
-    Cursor: {description: The `cursor` of the next long-poll., schema: {type: string}}
+    NextOffset: {required: true, description: The offset for the next read. EVT00000000000 is the beginning of the stream., schema: {$ref: "#/components/schemas/ID"}}
+    UpToDate: {description: Present if the read reached the end of the stream or of the requested range., schema: {type: boolean}}
+    Cursor: {description: The value to send as `cursor` in the next long poll., schema: {type: string}}
   responses:
-    BadRequest: {description: A parameter or the body is wrong., content: {text/plain: {schema: {type: string}}}}
+    BadRequest: {description: "A parameter, a header or the body is invalid.", content: {text/plain: {schema: {type: string}}}}
     Unauthorized: {description: The token is missing or unknown., content: {text/plain: {schema: {type: string}}}}
-    Forbidden: {description: "The token or the origin may not do this, or a producer has to continue above `Producer-Epoch`.", content: {text/plain: {schema: {type: string}}}}
-    NotFound: {description: The server has no such stream., content: {text/plain: {schema: {type: string}}}}
+    Forbidden: {description: "The token or origin is not allowed, `max_streams` was reached, or a producer must continue with an epoch above `Producer-Epoch`.", content: {text/plain: {schema: {type: string}}}}
+    NotFound: {description: The stream was not found on this server., content: {text/plain: {schema: {type: string}}}}
     Unavailable:
-      description: Nothing was done. Repeat the request later.
+      description: The server is temporarily unavailable, and the request had no effect. Retry later.
       headers:
-        Retry-After: {required: true, description: Seconds., schema: {type: integer}}
+        Retry-After: {required: true, description: The number of seconds to wait., schema: {type: integer}}
       content: {text/plain: {schema: {type: string}}}

@@ -50,7 +50,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 		}
 	}
 	check([]exchange{
-		{304, "GET /a/b", "", `If-None-Match: "EVT00000000000:EVT00000000000:0"`},
+		{304, "GET /a/b", "", `If-None-Match: "EVT00000000000:EVT00000000000:0:true"`},
 		{204, "POST /a%2Fb?key=ada&if-last=-1&wait=archive", `[{"n":1},null]`, "Idempotency-Key: 1"},
 		{204, "POST /a/b?key=ada", `[{"n":1},null]`, "Idempotency-Key: 1"},
 		{422, "POST /a/b?key=ada", "1", "Idempotency-Key: 1"},
@@ -72,6 +72,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 		{200, "GET /a/b?from=1h&to=now", "", ""},
 		{200, "GET /a/b?offset=-1&live=long-poll&cursor=1&key=ada", "", ""},
 		{200, "GET /a/b?live=sse", "", "Last-Event-ID: -1"},
+		{200, "GET /a/b?limit=1", "", ""},
 		{400, "GET /a/b?live=yes", "", ""},
 		{401, "GET /a/b", "", stranger},
 		{403, "GET /a/b", "", limited},

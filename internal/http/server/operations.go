@@ -28,7 +28,7 @@ func (s *Server) operationsHandler() http.Handler {
 // serveBackup sends a backup to an administrator.
 func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if !s.secrets.isAdmin(r) {
-		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
+		http.Error(w, `the token does not allow backups; use a token with "admin" access`, http.StatusForbidden)
 		return
 	}
 	permission, _ := s.secrets.permissionOf(r)
@@ -61,11 +61,11 @@ func (s *Server) limitLarge(next http.Handler) http.Handler {
 func (s *secrets) permissionOf(r *http.Request) (permission operation.Permission, denial string) {
 	switch {
 	case s.tokens.Load() == nil:
-		return operation.Change, "a server without tokens removes no records for a client of its port; give --data DIR in place of --server, or set http.tokens and use an admin token"
+		return operation.Change, "removing records over HTTP requires an admin token, but this server has no tokens; use --data DIR instead of --server, or set http.tokens"
 	case s.isAdmin(r):
 		return operation.Remove, ""
 	}
-	return operation.Read, `this token may not change anything; use one that has "admin" in the file of tokens`
+	return operation.Read, `the token does not allow administrative changes; use a token with "admin" access`
 }
 
 // redis returns the settings for connecting to the server's Redis.

@@ -66,11 +66,11 @@ func (s *Server) serveHome(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}
-	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
+	fmt.Fprintf(w, "This is an evtlog server. Read with GET /STREAM and append with POST /STREAM.\nAPI description: %s\nConsole (if http.console is enabled): %s\n", openAPIPath, consolePath)
 }
 
 func serveConsoleDisabled(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, "the console is off; start the server with http.console: true, or with EVTLOG_HTTP_CONSOLE=true", http.StatusNotFound)
+	http.Error(w, "the console is disabled; start the server with http.console: true, or with EVTLOG_HTTP_CONSOLE=true", http.StatusNotFound)
 }
 
 func (s *Server) consoleOptions() console.Options {
@@ -84,7 +84,7 @@ func (s *Server) consoleOptions() console.Options {
 // authorizeAction implements [console.Options.Authorize] by allowing only administrators.
 func (s *secrets) authorizeAction(r *http.Request, _ console.Action) error {
 	if !s.isAdmin(r) {
-		return errors.New(`this token may not change groups: log in with one that has "admin" in the file of tokens`)
+		return errors.New(`the token does not allow changes to consumer groups; log in with a token that has "admin" access`)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func newRegistry(file string) *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if file != "" {
-		promauto.With(registry).NewGaugeFunc(prometheus.GaugeOpts{Name: "evtlog_archive_file_bytes", Help: "Size of the archive's file."}, func() float64 {
+		promauto.With(registry).NewGaugeFunc(prometheus.GaugeOpts{Name: "evtlog_archive_file_bytes", Help: "Size of the archive file in bytes."}, func() float64 {
 			info, err := os.Stat(file)
 			if err != nil {
 				return math.NaN()
@@ -121,14 +121,14 @@ func (s *Server) registerDiskMetrics() {
 func (s *Server) instrument(next http.Handler) http.Handler {
 	define := promauto.With(s.probes.registry)
 	next = promhttp.InstrumentHandlerCounter(define.NewCounterVec(prometheus.CounterOpts{
-		Name: "evtlog_http_requests_total", Help: "Finished requests to the streams.",
+		Name: "evtlog_http_requests_total", Help: "Completed HTTP requests to streams, by method and status code.",
 	}, []string{"method", "code"}), next)
 	timed := promhttp.InstrumentHandlerDuration(define.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "evtlog_http_request_duration_seconds", Help: "Duration of appends, and of reads that are not live.",
+		Name: "evtlog_http_request_duration_seconds", Help: "Duration of HTTP appends and reads, excluding long polls and server-sent events.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 4, 9),
 	}, []string{"method"}), next)
 	live := promhttp.InstrumentHandlerInFlight(define.NewGauge(prometheus.GaugeOpts{
-		Name: "evtlog_http_live_readers", Help: "Open long-polls and responses of server-sent events.",
+		Name: "evtlog_http_live_readers", Help: "Number of open long polls and server-sent event streams.",
 	}), next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("live") != "" {
@@ -169,7 +169,7 @@ func (s *Server) handler() (http.Handler, error) {
 // tokens it aborts downloads whose token is revoked.
 func (s *Server) protect(routes http.Handler) http.Handler {
 	if s.cfg.HTTP.Tokens == "" {
-		return httpio.LoopbackOnly(routes, "set http.tokens to serve other names")
+		return httpio.LoopbackOnly(routes, "set http.tokens to accept other host names")
 	}
 	return s.secrets.abortOnTokenChange(routes)
 }

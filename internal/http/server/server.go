@@ -88,7 +88,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if s.cfg.Health.Listen != "off" { // early, so that probes get replies while the rest starts
 		s.health, err = s.listenForProbes()
 		if err != nil {
-			return fmt.Errorf("serve: health.listen: %w; choose another address with --health", err)
+			return fmt.Errorf("cannot open the health port (health.listen): %w; choose another address with --health", err)
 		}
 	}
 	if err := s.startRuntime(ctx); err != nil {
@@ -107,7 +107,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	// being refused. Requests are served only afterwards, so that a group with from_new misses no append.
 	port, err := net.Listen("tcp", s.cfg.HTTP.Listen)
 	if err != nil {
-		return fmt.Errorf("serve: http.listen: %w; choose another address with --listen", err)
+		return fmt.Errorf("cannot open the HTTP port (http.listen): %w; choose another address with --listen", err)
 	}
 	for _, stream := range streams {
 		if err := s.catalog.startConsumers(ctx, stream); err != nil {
@@ -181,7 +181,7 @@ func (s *Server) fail(err error) {
 
 func (s *Server) observe(e notice.Notice) {
 	if c, ok := e.(notice.StateChanged); ok && c.State == notice.Failed {
-		s.fail(fmt.Errorf("serve: exiting because %s has failed: %w", c.Component, c.Err))
+		s.fail(fmt.Errorf("the server is exiting because %s failed: %w", c.Component, c.Err))
 	}
 }
 
@@ -225,7 +225,7 @@ func (s *Server) openDirectory(ctx context.Context) (err error) {
 	opts.Logger = s.log
 	s.directory, err = datadir.Open(ctx, s.cfg.Data, opts)
 	if err != nil {
-		return fmt.Errorf("serve: %w", err)
+		return err
 	}
 	s.archive = s.directory.File()
 	s.cfg.Archive.Bucket = s.directory.Bucket()
@@ -238,17 +238,17 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 	case a.File != "":
 		file, err := archivefile.Open(a.File)
 		if err != nil {
-			return nil, nil, fmt.Errorf("serve: archive.file: %w", err)
+			return nil, nil, fmt.Errorf("archive.file: %w", err)
 		}
 		return file, file, nil
 	case len(a.Nodes) > 0:
 		tlsConfig, err := client.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
 		if err != nil {
-			return nil, nil, fmt.Errorf("serve: archive: %w", err)
+			return nil, nil, fmt.Errorf("archive: %w", err)
 		}
 		nodes, err := client.New(client.Config{Addresses: a.Nodes, Token: a.Token, TLS: tlsConfig})
 		if err != nil {
-			return nil, nil, fmt.Errorf("serve: archive.nodes: %w", err)
+			return nil, nil, fmt.Errorf("archive.nodes: %w", err)
 		}
 		return nodes, nodes, nil
 	}
@@ -262,7 +262,7 @@ func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
 	}
 	store, err := history.New(local, a.history())
 	if err != nil {
-		return nil, fmt.Errorf("serve: archive: %w", err)
+		return nil, fmt.Errorf("archive: %w", err)
 	}
 	return store, nil
 }
@@ -282,7 +282,7 @@ func (a Archive) check() error {
 	}
 	if a.File != "" {
 		if _, err := os.Stat(filepath.Dir(a.File)); err != nil {
-			return fmt.Errorf("serve: archive.file: %w; create the directory", err)
+			return fmt.Errorf("archive.file: %w; create the directory", err)
 		}
 		return nil
 	}
@@ -316,7 +316,7 @@ func (s *Server) SetLogin(r Redis) error {
 		return err
 	}
 	if hosts != s.redisHosts {
-		return &evtlog.ConfigError{Field: "redis.url", Value: hosts, Reason: "only its login can change while the server runs", Hint: "restart the server"}
+		return &evtlog.ConfigError{Field: "redis.url", Value: hosts, Reason: "only the user name and password can change while the server is running", Hint: "restart the server"}
 	}
 	s.login.Store(&r)
 	return nil

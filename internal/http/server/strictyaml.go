@@ -32,7 +32,7 @@ func decodeYAML(text []byte, into any) error {
 		}
 		isEmptyDocument := err == nil && next == nil
 		if !isEmptyDocument {
-			return errors.New("a second document follows ---; join the two")
+			return errors.New("multiple YAML documents (separated by ---) are not supported")
 		}
 	}
 }
@@ -43,9 +43,9 @@ var plainKey = regexp.MustCompile(`^[A-Za-z_.-]{1,24}$`)
 // the value as a part of the key.
 func printableKey(key string) string {
 	if plainKey.MatchString(key) {
-		return "the key " + key
+		return "key " + key
 	}
-	return "a key (is there a space after each colon?)"
+	return "key (is there a space after each colon?)"
 }
 
 // The messages of the YAML library that quote the input.
@@ -59,7 +59,7 @@ var (
 // redactYAMLError replaces an error that quotes the input by an error that does not.
 func redactYAMLError(err error) error {
 	if wrongSyntax.MatchString(err.Error()) {
-		return errors.New("a value begins with a character that YAML interprets, such as * or !; put it in quotes")
+		return errors.New("a value that starts with a special YAML character such as * or ! must be put in quotes")
 	}
 	typeErr, ok := errors.AsType[*yaml.TypeError](err)
 	if !ok {
@@ -69,19 +69,19 @@ func redactYAMLError(err error) error {
 	for _, message := range typeErr.Errors {
 		messages = append(messages, redactYAMLMessage(message))
 	}
-	return errors.New(strings.Join(messages, "; "))
+	return errors.New(strings.Join(messages, ", "))
 }
 
 func redactYAMLMessage(message string) string {
 	if m := unknownKey.FindStringSubmatch(message); m != nil {
-		return fmt.Sprintf("%s: %s is unknown", m[1], printableKey(m[2]))
+		return fmt.Sprintf("%s: unknown %s", m[1], printableKey(m[2]))
 	}
 	if m := repeatedKey.FindStringSubmatch(message); m != nil {
-		return fmt.Sprintf("%s: %s is set twice", m[1], printableKey(m[2]))
+		return fmt.Sprintf("%s: duplicate %s", m[1], printableKey(m[2]))
 	}
 	if m := wrongType.FindStringSubmatch(message); m != nil {
-		return fmt.Sprintf("%s: the value does not have the type %s", m[1], m[2])
+		return fmt.Sprintf("%s: the value must be of type %s", m[1], m[2])
 	}
 	line, _, _ := strings.Cut(message, ":")
-	return line + ": the value is invalid"
+	return line + ": invalid value"
 }

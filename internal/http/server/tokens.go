@@ -58,7 +58,7 @@ func ReadTokens(path string) (Tokens, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		// The path is omitted, because a token may stand in its place.
-		return nil, fmt.Errorf("serve: http.tokens: %w; give the path of a file of tokens", errors.Unwrap(err))
+		return nil, fmt.Errorf("cannot open the token file: %w; set http.tokens to the path of a file that lists the tokens", errors.Unwrap(err))
 	}
 	defer file.Close()
 	tokens := Tokens{}
@@ -69,7 +69,7 @@ func ReadTokens(path string) (Tokens, error) {
 			continue
 		}
 		if err := tokens.add(words); err != nil {
-			return nil, fmt.Errorf("serve: line %d of %s: %w", n, path, err)
+			return nil, fmt.Errorf("line %d of %s: %w", n, path, err)
 		}
 	}
 	return tokens, lines.Err()
@@ -78,34 +78,34 @@ func ReadTokens(path string) (Tokens, error) {
 // add adds the token from one line of the file. Its errors never contain the token.
 func (t Tokens) add(words []string) error {
 	if len(words[0]) < minTokenLength {
-		return fmt.Errorf("the token is shorter than %d characters; make one with: openssl rand -hex 16", minTokenLength)
+		return fmt.Errorf("the token must be at least %d characters long; generate a token with: openssl rand -hex 16", minTokenLength)
 	}
 	if strings.HasPrefix(words[0], "change-this") {
-		return errors.New("the token is the published example; make one with: openssl rand -hex 16")
+		return errors.New("the example token is public and cannot be used; generate a token with: openssl rand -hex 16")
 	}
 	var g grant
 	if len(words) > 1 {
 		g.access = httplog.Access(words[1])
 	}
 	if !slices.Contains([]httplog.Access{httplog.Read, httplog.Append, writeOnly, admin}, g.access) {
-		return errors.New(`the second word says what the token allows: "read", "append" or "write-only", or "admin" for changes in the console and by commands`)
+		return errors.New(`the token must be followed by an access level: "read", "append", "write-only" or "admin"`)
 	}
 	for i, word := range words[2:] {
 		name := evtlog.StreamName(word)
 		if strings.Contains(word, "#") {
-			return errors.New("a comment follows the token; put it on a line of its own")
+			return errors.New("a comment cannot follow a token; move the comment to its own line")
 		}
 		if checkSelector(name) != nil {
-			return fmt.Errorf("word %d is not the name of a stream; write one such as shop/orders or shop/*", i+3)
+			return fmt.Errorf("word %d is not a valid stream name; use a name such as shop/orders or a pattern such as shop/*", i+3)
 		}
 		g.streams = append(g.streams, name)
 	}
 	if g.access == admin && len(g.streams) > 0 {
-		return errors.New(`"admin" is for the console and backups, which have all streams; leave out the streams, or write "append"`)
+		return errors.New(`an "admin" token cannot be restricted to streams; remove the stream names, or use "append"`)
 	}
 	sum := sha256.Sum256([]byte(words[0]))
 	if _, repeated := t[sum]; repeated {
-		return errors.New("an earlier line has the same token; keep one of them")
+		return errors.New("duplicate token; list each token only once")
 	}
 	if g.access == writeOnly {
 		g.idempotencyScope = fmt.Sprintf("%x", sum)
@@ -134,13 +134,13 @@ func (t Tokens) authorize(r *http.Request, stream evtlog.StreamName, access http
 	g, known := t.find(r)
 	switch {
 	case !known:
-		return fmt.Errorf("%w: send a token of this server as Authorization: Bearer, or in the cookie %s", httplog.ErrUnauthenticated, tokenCookie)
+		return fmt.Errorf("%w; send a valid token in the Authorization: Bearer header or the %s cookie", httplog.ErrUnauthenticated, tokenCookie)
 	case len(g.streams) > 0 && !slices.ContainsFunc(g.streams, func(selector evtlog.StreamName) bool { return matches(selector, stream) }):
-		return fmt.Errorf("the token is not for the stream %s", stream)
+		return fmt.Errorf("the token does not allow access to stream %s", stream)
 	case access == httplog.Append && g.access == httplog.Read:
-		return fmt.Errorf("the token allows reading %s, not appending", stream)
+		return fmt.Errorf("the token does not allow appending to %s", stream)
 	case access == httplog.Read && g.access == writeOnly:
-		return fmt.Errorf("the token allows appending to %s, not reading", stream)
+		return fmt.Errorf("the token does not allow reading %s", stream)
 	}
 	return nil
 }
@@ -158,7 +158,7 @@ func (s *secrets) load() error {
 	if s.cfg.Cert != "" {
 		read, err := tls.LoadX509KeyPair(s.cfg.Cert, s.cfg.Key)
 		if err != nil {
-			return fmt.Errorf("serve: http.cert %s: %w", s.cfg.Cert, err)
+			return fmt.Errorf("cannot load http.cert %s: %w", s.cfg.Cert, err)
 		}
 		pair = &read
 	}
@@ -211,8 +211,8 @@ func (s *secrets) requireReadAll(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if tokens := s.tokens.Load(); tokens != nil {
 			if g, known := tokens.find(r); !known || !g.readsAll() {
-				w.Header().Set("WWW-Authenticate", `Basic realm="evtlog: any user, a token for all streams as password"`)
-				http.Error(w, "a token for all streams is needed, which may read them", http.StatusUnauthorized)
+				w.Header().Set("WWW-Authenticate", `Basic realm="evtlog: enter any user name, and a token as the password"`)
+				http.Error(w, "a token with read access to all streams is required", http.StatusUnauthorized)
 				return
 			}
 		}
@@ -230,7 +230,7 @@ func (s *secrets) isAdmin(r *http.Request) bool {
 	return g.access == admin
 }
 
-var errTokenChanged = errors.New("the token of the request was removed or changed; send the request again with a valid one")
+var errTokenChanged = errors.New("the request's token was revoked or changed; retry with a valid token")
 
 // abortOnTokenChange aborts a GET response at the first write after its token is revoked or its
 // permissions change. Otherwise a slow client could keep downloading indefinitely.
