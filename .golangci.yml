@@ -110,6 +110,10 @@ linters:
     presets:
       - std-error-handling # Close, Flush and printing to stdout and stderr
     rules:
+      # Redis is a proper noun, so an error may begin with it.
+      - text: "ST1005: error strings should not be capitalized"
+        source: '\("Redis '
+        linters: [staticcheck]
       # Programs own the process.
       - path: ^(cmd|examples|bench|integration/chaos|internal/testing/screenshots|internal/testing/stall)/
         linters: [forbidigo]

@@ -80,7 +80,7 @@ func RetryAfter(d time.Duration, err error) error {
 // Error implements error.
 func (e *RetryError) Error() string {
 	if e.Err == nil {
-		return fmt.Sprintf("evtlog: the handler asked for another attempt in %s", e.After)
+		return fmt.Sprintf("handler requested a retry in %s", e.After)
 	}
 	return e.Err.Error()
 }

@@ -83,9 +83,9 @@ func TestMarshalRejectsLossyValues(t *testing.T) {
 		{&timed{N: 1}, "embedded Time"},
 		{[]any{timed{N: 1}}, "embedded Time"},
 		{map[string]big.Int{"n": *big.NewInt(42)}, "use *big.Int"},
-		{struct{ Names []string }{[]string{"Jos\xe9"}}, `"Jos\xe9" is not UTF-8`},
-		{map[string]int{"\xff": 1}, "not UTF-8"},
-		{json.RawMessage("\"\xff\""), "not UTF-8"},
+		{struct{ Names []string }{[]string{"Jos\xe9"}}, `"Jos\xe9" is not valid UTF-8`},
+		{map[string]int{"\xff": 1}, "not valid UTF-8"},
+		{json.RawMessage("\"\xff\""), "not valid UTF-8"},
 		{func() {}, "unsupported type"},
 	} {
 		if data, err := evtlog.Marshal(c.in); err == nil || !strings.Contains(err.Error(), c.want) {
@@ -110,8 +110,8 @@ func TestUnmarshalRejectsInvalidRecords(t *testing.T) {
 	for field, want := range map[evtlog.Field]string{
 		evtlog.F("Trace", "t"):       "embedded pointer to unexported struct",
 		evtlog.F("data", "plain"):    "invalid character",
-		evtlog.F("data", "\"\xff\""): `field "data" is not UTF-8`,
-		evtlog.F("name", "Jos\xe9"):  `field "name" is not UTF-8`,
+		evtlog.F("data", "\"\xff\""): `field "data" is not valid UTF-8`,
+		evtlog.F("name", "Jos\xe9"):  `field "name" is not valid UTF-8`,
 	} {
 		if err := recordOf(field).Unmarshal(&struct{ *meta }{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v; want an error with %q", field, err, want)
@@ -251,14 +251,14 @@ func TestTypesMarshalRejectsEventsThatCannotRoundTrip(t *testing.T) {
 		want  string
 	}{
 		{orderEvents, "text", "unknown event type"},
-		{orderEvents, &paid{}, "a pointer and its value are two types"},
-		{orderEvents, refunded{}, "a pointer and its value are two types"},
+		{orderEvents, &paid{}, "T and *T are different types"},
+		{orderEvents, refunded{}, "T and *T are different types"},
 		{orderEvents, nil, "the event is nil"},
 		{orderEvents, (*refunded)(nil), "the event is nil"},
-		{orderEvents, placed{Items: []string{"\xff"}}, "not UTF-8"},
+		{orderEvents, placed{Items: []string{"\xff"}}, "not valid UTF-8"},
 		{nil, paid{}, "unknown event type"},
-		{evtlog.Types[any]{"": paid{}}, paid{}, "the name is empty"},
-		{evtlog.Types[any]{"paid": paid{}, "charged": paid{}}, paid{}, `has the names ["charged" "paid"]`},
+		{evtlog.Types[any]{"": paid{}}, paid{}, "must be non-empty"},
+		{evtlog.Types[any]{"paid": paid{}, "charged": paid{}}, paid{}, `several names ["charged" "paid"]`},
 	} {
 		if fields, err := c.types.Marshal(c.event); fields != nil || err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%#v: %q, %v; want an error with %q", c.event, fields, err, c.want)

@@ -88,7 +88,7 @@ func TestBetweenAndSinceRejectInvalidTimes(t *testing.T) {
 	}
 	_, err := evtlog.Between(date(2025, 1, 2), date(2025, 1, 1))
 	var we *evtlog.WindowError
-	if !errors.As(err, &we) || we.Field != "to" || err.Error() != "evtlog: window to 2025-01-01T00:00:00Z rejected: it is before from, 2025-01-02T00:00:00Z" {
+	if !errors.As(err, &we) || we.Field != "to" || err.Error() != "invalid window: to 2025-01-01T00:00:00Z must not be before from 2025-01-02T00:00:00Z" {
 		t.Errorf("inverted: %v", err)
 	}
 }
@@ -106,8 +106,8 @@ func TestCheckWindow(t *testing.T) {
 		{w: evtlog.Window{To: a}},
 		{w: evtlog.Window{After: a, To: b, Limit: math.MaxInt, Reverse: true}},
 		{w: evtlog.Window{After: a, To: a}},
-		{w: evtlog.Window{After: b, To: a}, text: "evtlog: window to EVT0KHTOWnGLuB rejected: it is before the lower bound EVT0KHTOWnGLuC"},
-		{w: evtlog.Window{Limit: -1}, text: "evtlog: window limit -1 rejected: it must not be negative; 0 means all"},
+		{w: evtlog.Window{After: b, To: a}, text: "invalid window: to EVT0KHTOWnGLuB must not be before the lower bound EVT0KHTOWnGLuC"},
+		{w: evtlog.Window{Limit: -1}, text: "invalid window: limit -1 must not be negative; use 0 for no limit"},
 	} {
 		err := tc.w.Check()
 		switch {
@@ -130,9 +130,9 @@ func TestKeep(t *testing.T) {
 		{keep: evtlog.KeepLast(0), all: true},
 		{keep: evtlog.KeepLast(10_000)},
 		{keep: evtlog.KeepFor(time.Hour)},
-		{keep: evtlog.KeepLast(-1), text: "evtlog: Last = \"-1\" rejected: give the number of records to keep, or 0 to keep all"},
-		{keep: evtlog.KeepFor(-time.Second), text: "evtlog: For = \"-1s\" rejected: give a positive duration, or 0 to keep all"},
-		{keep: evtlog.Keep{Last: 1, For: 1}, text: "evtlog: For = \"1ns\" rejected: Last is set too; give one of them"},
+		{keep: evtlog.KeepLast(-1), text: "invalid Last \"-1\": must not be negative; use 0 to keep all records"},
+		{keep: evtlog.KeepFor(-time.Second), text: "invalid For \"-1s\": must not be negative; use 0 to keep all records"},
+		{keep: evtlog.Keep{Last: 1, For: 1}, text: "invalid For \"1ns\": cannot be combined with Last"},
 	} {
 		err := tc.keep.Check()
 		var ke *evtlog.ConfigError

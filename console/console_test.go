@@ -410,7 +410,7 @@ func TestActionsAreAuthorizedAndReportTheirResult(t *testing.T) {
 		{move, http.StatusOK, "Repeats 5 records, skips none"},
 		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "oldest"}, http.StatusOK, "Moved. It repeats 5 records"},
 		{Action{Do: Resume, Stream: "cm/feed", Group: "notify"}, http.StatusOK, "Resumed"},
-		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "soon"}, http.StatusConflict, "is no position"},
+		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "soon"}, http.StatusConflict, "invalid position"},
 		{Action{Do: Pause, Stream: "cm/feed", Group: "unknown"}, http.StatusConflict, "unknown"},
 		{Action{Do: RetryNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},
 		{Action{Do: DeadLetterNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},

@@ -22,7 +22,7 @@ func ExampleParse() {
 	// Output:
 	// 2026-01-27T15:11:37.641Z node 0 sequence 0
 	// 1769526697641-0
-	// true evtid: id of another kind "JOB0KHTOWnGLuC": the namespace is not EVT
+	// true wrong kind of ID "JOB0KHTOWnGLuC": must begin with EVT
 }
 
 func ExampleParseEntry() {
@@ -33,7 +33,7 @@ func ExampleParseEntry() {
 	fmt.Println(errors.Is(err, evtid.ErrOverflow), err)
 	// Output:
 	// EVT0KHTOWnGLuC
-	// true evtid: id out of range "7-1": no EVT id has this position
+	// true ID out of range "7-1": this Redis entry ID has no equivalent evtlog ID
 }
 
 func ExampleMinter() {

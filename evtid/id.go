@@ -62,7 +62,7 @@ var Max = ID{MaxSnowflake + 1}
 // returns [ErrOverflow] if v exceeds [MaxSnowflake].
 func FromSnowflake(v uint64) (ID, error) {
 	if v > MaxSnowflake {
-		return ID{}, &ParseError{Input: strconv.FormatUint(v, 10), Reason: "the payload is larger than 2^63-1", Err: ErrOverflow}
+		return ID{}, &ParseError{Input: strconv.FormatUint(v, 10), Reason: "the value exceeds 2^63-1", Err: ErrOverflow}
 	}
 	return fromPayload(v), nil
 }
@@ -76,7 +76,7 @@ func Make(unixMilli int64, node, seq int) (ID, error) {
 	validSeq := 0 <= seq && seq <= MaxSeq
 	if !validTime || !validNode || !validSeq {
 		in := strconv.FormatInt(unixMilli, 10) + "/" + strconv.Itoa(node) + "/" + strconv.Itoa(seq)
-		return ID{}, &ParseError{Input: in, Reason: "the millisecond, the node or the sequence lies outside an id's range", Err: ErrOverflow}
+		return ID{}, &ParseError{Input: in, Reason: "the timestamp, node or sequence number does not fit in an ID", Err: ErrOverflow}
 	}
 	return pack(uint64(unixMilli-EpochMillis), uint64(node), uint64(seq)), nil
 }
@@ -165,7 +165,7 @@ func AtOrBelow(millis, tail uint64) ID {
 func unixMillis(t time.Time) (uint64, error) {
 	switch {
 	case t.Unix() < 0:
-		return 0, fmt.Errorf("evtid: %w: %s has no position in a stream; use an instant from 1970 on", ErrBeforeUnixEpoch, t.Format(time.RFC3339Nano))
+		return 0, fmt.Errorf("%w: %s cannot be a position in a stream", ErrBeforeUnixEpoch, t.Format(time.RFC3339Nano))
 	case t.Unix() >= math.MaxInt64/1000:
 		return math.MaxInt64, nil // UnixMilli would overflow
 	}
@@ -175,15 +175,15 @@ func unixMillis(t time.Time) (uint64, error) {
 // These errors are returned wrapped, so test for them with [errors.Is].
 var (
 	// ErrMalformed is returned when the input does not have the length or the characters of an ID.
-	ErrMalformed = errors.New("malformed id")
+	ErrMalformed = errors.New("malformed ID")
 	// ErrOverflow is returned when a number or a timestamp is outside the range that an ID can
 	// represent.
-	ErrOverflow = errors.New("id out of range")
+	ErrOverflow = errors.New("ID out of range")
 	// ErrWrongKind is returned when an ID is well formed, but has a prefix other than "EVT".
-	ErrWrongKind = errors.New("id of another kind")
+	ErrWrongKind = errors.New("wrong kind of ID")
 	// ErrBeforeUnixEpoch is returned when a time is before 1970, which a Redis entry ID cannot
 	// express.
-	ErrBeforeUnixEpoch = errors.New("instant before 1970")
+	ErrBeforeUnixEpoch = errors.New("time is before 1970")
 )
 
 // ParseError is returned when text or numbers cannot be converted to an ID.
@@ -198,7 +198,7 @@ type ParseError struct {
 
 // Error implements error.
 func (e *ParseError) Error() string {
-	return fmt.Sprintf("evtid: %s %s: %s", e.Err, quote(e.Input), e.Reason)
+	return fmt.Sprintf("%s %s: %s", e.Err, quote(e.Input), e.Reason)
 }
 
 // quote quotes s for an error message, and truncates long input.
@@ -219,5 +219,5 @@ type NodeError struct{ Node int }
 
 // Error implements error.
 func (e *NodeError) Error() string {
-	return fmt.Sprintf("evtid: node %d is outside 0..%d: give each writer its own number", e.Node, MaxNode)
+	return fmt.Sprintf("invalid node number %d: must be between 0 and %d", e.Node, MaxNode)
 }

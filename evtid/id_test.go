@@ -166,8 +166,8 @@ func TestErrorTexts(t *testing.T) {
 		t.Errorf("a long input makes a long message: %d bytes", len(err.Error()))
 	}
 	for want, err := range map[string]error{
-		`evtid: malformed id "nope": it must be 14 bytes`:                      func() error { _, err := evtid.Parse("nope"); return err }(),
-		"evtid: node 1024 is outside 0..1023: give each writer its own number": &evtid.NodeError{Node: 1024},
+		`malformed ID "nope": must be 14 bytes long`:           func() error { _, err := evtid.Parse("nope"); return err }(),
+		"invalid node number 1024: must be between 0 and 1023": &evtid.NodeError{Node: 1024},
 	} {
 		if err.Error() != want {
 			t.Errorf("got  %s\nwant %s", err, want)

@@ -38,7 +38,7 @@ func parseBrand[T text](s T, brand string) (ID, error) {
 		return ID{}, &ParseError{Input: string(s), Reason: reason, Err: err}
 	}
 	if string(s[:brandLen]) != brand {
-		return ID{}, &ParseError{Input: string(s), Reason: "the namespace is not " + brand, Err: ErrWrongKind}
+		return ID{}, &ParseError{Input: string(s), Reason: "must begin with " + brand, Err: ErrWrongKind}
 	}
 	return fromPayload(v), nil
 }
@@ -54,11 +54,11 @@ func ValidBranded[T text](s T) error {
 
 func parse[T text](s T) (v uint64, reason string, err error) {
 	if len(s) != Len {
-		return 0, "it must be 14 bytes", ErrMalformed
+		return 0, "must be 14 bytes long", ErrMalformed
 	}
 	for i := range brandLen {
 		if s[i] < 'A' || s[i] > 'Z' {
-			return 0, "it must begin with three letters A-Z", ErrMalformed
+			return 0, "must begin with three letters A-Z", ErrMalformed
 		}
 	}
 	// Ten base62 digits stay below 2^60, so only the last digit needs an overflow check.
@@ -74,7 +74,7 @@ func parse[T text](s T) (v uint64, reason string, err error) {
 		return 0, "the last 11 bytes must be 0-9, A-Z or a-z", ErrMalformed
 	}
 	if v > (MaxSnowflake-uint64(last))/62 {
-		return 0, "the payload is larger than 2^63-1", ErrOverflow
+		return 0, "the value exceeds 2^63-1", ErrOverflow
 	}
 	return v*62 + uint64(last), "", nil
 }
@@ -128,11 +128,11 @@ func ParseEntry[T text](s T) (ID, error) {
 	ms, tail, ok := cutEntry(s)
 	switch {
 	case !ok:
-		return ID{}, &ParseError{Input: string(s), Reason: "an entry id is two decimal numbers joined by '-'", Err: ErrMalformed}
+		return ID{}, &ParseError{Input: string(s), Reason: "a Redis entry ID must be two decimal numbers joined by '-'", Err: ErrMalformed}
 	case ms == 0 && tail == 0:
 		return ID{}, nil
 	case ms < uint64(EpochMillis) || ms > uint64(MaxMillis) || tail > maxTail:
-		return ID{}, &ParseError{Input: string(s), Reason: "no EVT id has this position", Err: ErrOverflow}
+		return ID{}, &ParseError{Input: string(s), Reason: "this Redis entry ID has no equivalent evtlog ID", Err: ErrOverflow}
 	}
 	return fromPayload((ms-uint64(EpochMillis))<<tailBits | tail), nil
 }
@@ -197,7 +197,7 @@ func (id *ID) UnmarshalJSON(b []byte) error {
 	if len(b) > 0 && b[0] != '"' {
 		v, ok := parseDecimal(b)
 		if !ok {
-			return &ParseError{Input: string(b), Reason: "a bare number must be a whole snowflake", Err: ErrMalformed}
+			return &ParseError{Input: string(b), Reason: "a numeric ID must be a non-negative 63-bit integer", Err: ErrMalformed}
 		}
 		return id.set(FromSnowflake(v))
 	}

@@ -39,7 +39,7 @@ const synctestYear = 2000
 func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	t.Helper()
 	if time.Now().Year() == synctestYear {
-		t.Fatal("evtlogtest: a runtime waits on sockets, so it would hang in testing/synctest; call Start outside synctest.Test")
+		t.Fatal("evtlogtest: cannot start a runtime in testing/synctest, because its network I/O would hang; call Start outside synctest.Test")
 	}
 	server, err := memredis.Start()
 	if err != nil {
@@ -92,12 +92,12 @@ func Age(t testing.TB, rt *runtime.Runtime, d time.Duration) {
 		t.Fatal("evtlogtest: Age cannot move the clock of this runtime; start it with evtlogtest.Start")
 	}
 	if d < 0 {
-		t.Fatalf("evtlogtest: Age cannot make records younger by %s; pass a positive duration", -d)
+		t.Fatalf("evtlogtest: Age cannot move the clock back by %s; pass a positive duration", -d)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	if err := clock.(*testclock.Clock).Advance(ctx, d); err != nil {
-		t.Fatalf("evtlogtest: age the records: %v", err)
+		t.Fatalf("evtlogtest: cannot age the records: %v", err)
 	}
 }
 

@@ -171,7 +171,7 @@ func TestIfLastAppliesPerKey(t *testing.T) {
 	last := s.do("POST", ada+"&if-last=-1", `[1,2]`).next()
 	s.do("POST", "/cm/feed?key=bob", `3`).want(t, "another key", 204, "")
 	conflict, page := s.do("POST", ada+"&if-last=-1", `[4,5]`), s.get(ada)
-	conflict.want(t, "a conflict", 412, "nothing was written: its last id is "+last+", but none was expected")
+	conflict.want(t, "a conflict", 412, "nothing was written: the last ID is "+last+", but none was expected")
 	page.want(t, "the key", 200, `"key":"a da","data":2}]`)
 	for _, a := range []reply{conflict, page, s.do("HEAD", ada, "")} {
 		if a.next() != last {

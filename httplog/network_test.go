@@ -220,7 +220,7 @@ func TestStalledClientsHoldLimitedMemory(t *testing.T) {
 func TestLongArraysAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", recordjson.MaxBatch)+"]").want(t, "one too many", 413, "in parts")
+	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", recordjson.MaxBatch)+"]").want(t, "one too many", 413, "smaller batches")
 	s.wantLength(0)
 }
 

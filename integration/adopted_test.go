@@ -151,7 +151,7 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 		if records, letters := collect(t, s, evtlog.Window{}), collect(t, s.Dead(), evtlog.Window{}); len(records) != 2 || len(letters) != 2 {
 			t.Errorf("%s has %d records and %d dead letters", name, len(records), len(letters))
 		}
-		if _, err := s.Announce(ctx, "paid"); !strings.Contains(fmt.Sprint(err), "need a queue") {
+		if _, err := s.Announce(ctx, "paid"); !strings.Contains(fmt.Sprint(err), "of the form queue/name") {
 			t.Errorf("Announce: %v", err)
 		}
 	}

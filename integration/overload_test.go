@@ -55,7 +55,7 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 			wait.For(t, "the limit to be read", func() bool { return strings.Contains(o.srv.Do("INFO", "commandstats"), "cmdstat_publish") })
 		}
 		if n == overloadRecords {
-			awaitDegraded(t, o.rt, "the archiver is behind")
+			awaitDegraded(t, o.rt, "archiving is behind")
 		}
 		if _, err := o.stream.Append(wait.Context(t), halfMB); err != nil {
 			t.Fatal(err)
@@ -144,7 +144,7 @@ func TestEveryAppendWaitsForTheArchiver(t *testing.T) {
 		result := o.begin(ctx, t, call)
 		cancel()
 		err := wait.Receive(t, name, result)
-		if !errors.Is(err, evtlog.ErrOverloaded) || !strings.Contains(err.Error(), "the archiver is behind") {
+		if !errors.Is(err, evtlog.ErrOverloaded) || !strings.Contains(err.Error(), "archiving is behind") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -174,7 +174,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 			for range 20 {
 				appendAndArchive(t, log, 50, c.value)
 			}
-			awaitDegraded(t, consumer, "reads no new records")
+			awaitDegraded(t, consumer, "has stopped reading")
 			corrected.Store(true)
 			drainAll(t, consumer)
 			wait.For(t, "all are handled, and the consumer is ready", func() bool {

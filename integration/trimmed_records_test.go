@@ -38,7 +38,7 @@ func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 	appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
 	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
-	awaitDegraded(t, consumer, "waits for the archived records")
+	awaitDegraded(t, consumer, "is waiting for archived records")
 	startWithStream(t, srv, runtime.StreamConfig{Archive: store})
 	wait.For(t, "all are handled, and the consumer is ready", func() bool {
 		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5

@@ -18,7 +18,7 @@ func ExampleStreamName() {
 	// Output:
 	// cm/feed emq:{cm}:stream:feed emq:{cm}:stream:feed.dead
 	// true
-	// true keyspace: stream name "feed:archived" rejected: byte 4 (":"): only A-Z a-z 0-9 . _ - are allowed
+	// true invalid stream name "feed:archived": must contain only A-Z a-z 0-9 . _ - (found ":" at byte 4)
 }
 
 func ExampleJobKey() {
@@ -28,5 +28,5 @@ func ExampleJobKey() {
 	fmt.Println(err)
 	// Output:
 	// emq:{cm}:job:JOB0KHTOWnGLuC <nil>
-	// keyspace: job id: evtid: malformed id "not an id": it must be 14 bytes
+	// invalid job: malformed ID "not an id": must be 14 bytes long
 }

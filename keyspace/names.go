@@ -31,7 +31,7 @@ type NameError struct {
 
 // Error implements error.
 func (e *NameError) Error() string {
-	return fmt.Sprintf("keyspace: %s %s rejected: %s", e.Kind, quote(e.Value), e.Reason)
+	return fmt.Sprintf("invalid %s %s: %s", e.Kind, quote(e.Value), e.Reason)
 }
 
 // quote quotes a rejected name for a message, and shortens it: it may have any length.
@@ -47,7 +47,7 @@ func quote(s string) string {
 // of 1 to 128 bytes of printable UTF-8 without spaces or braces.
 func CheckQueue(queue string) error {
 	if i := strings.IndexAny(queue, "{}"); i >= 0 {
-		return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces are not allowed", queue[i], i)}
+		return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("must not contain braces (found %q at byte %d)", queue[i], i)}
 	}
 	return checkPrintable(kindQueue, queue)
 }
@@ -57,11 +57,11 @@ func checkPrintable(kind, name string) error {
 		return err
 	}
 	if !utf8.ValidString(name) {
-		return &NameError{Kind: kind, Value: name, Reason: "it is not valid UTF-8"}
+		return &NameError{Kind: kind, Value: name, Reason: "must be valid UTF-8"}
 	}
 	for i, r := range name {
 		if unicode.IsSpace(r) || !unicode.IsPrint(r) {
-			return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("%q at byte %d: spaces and unprintable characters are not allowed", r, i)}
+			return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("must not contain spaces or unprintable characters (found %q at byte %d)", r, i)}
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func checkSimple(kind, name string, longest int) error {
 	for i := range len(name) {
 		c := name[i]
 		if !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
-			return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("byte %d (%q): only A-Z a-z 0-9 . _ - are allowed", i, name[i:i+1])}
+			return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("must contain only A-Z a-z 0-9 . _ - (found %q at byte %d)", name[i:i+1], i)}
 		}
 	}
 	return nil
@@ -89,7 +89,7 @@ func checkSimple(kind, name string, longest int) error {
 
 func checkLength(kind, name string, longest int) error {
 	if len(name) == 0 || len(name) > longest {
-		return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("it has %d bytes; 1 to %d are allowed", len(name), longest)}
+		return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("must be 1 to %d bytes long, not %d", longest, len(name))}
 	}
 	return nil
 }

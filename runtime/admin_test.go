@@ -123,10 +123,10 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 		want string
 	}{
 		{StreamConfig{ReadOnly: true, Archive: store}, errArchiveUnavailable.Error()},
-		{StreamConfig{ReadOnly: true, Archive: older}, "an archive that was not given"},
-		{StreamConfig{ReadOnly: true, Archive: archivetest.NewMemory()}, "this archive has no record of it"},
-		{StreamConfig{ReadOnly: true}, "open it with the archive of its writer"},
-		{StreamConfig{}, "an archive that was not given"},
+		{StreamConfig{ReadOnly: true, Archive: older}, "an archive that this process does not use"},
+		{StreamConfig{ReadOnly: true, Archive: archivetest.NewMemory()}, "this archive contains no records of the stream"},
+		{StreamConfig{ReadOnly: true}, "open it with the archive that its writer uses"},
+		{StreamConfig{}, "an archive that this process does not use"},
 	} {
 		s := startOnServer(t, srv, c.cfg).Stream("q/s")
 		if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), c.want) {

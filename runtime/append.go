@@ -62,7 +62,7 @@ func (s *Stream) AppendAtomic(ctx context.Context, precondition evtlog.Precondit
 }
 
 func (s *Stream) appendAtomic(ctx context.Context, key string, precondition evtlog.Precondition, records [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
-	if err := s.checkWritable("append"); err != nil {
+	if err := s.checkWritable("append to"); err != nil {
 		return evtlog.ID{}, false, err
 	}
 	return s.sendConditional(ctx, newAtomic(key, precondition, records))
@@ -111,7 +111,7 @@ func (s *Stream) sendConditional(ctx context.Context, a *redislog.Atomic) (id ev
 	id, duplicate, err = s.sendAtomic(ctx, a, preconditionLog{s, a.Key})
 	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
 		if err := s.awaitVisible(ctx, conflict.Last); err != nil {
-			return evtlog.ID{}, false, fmt.Errorf("runtime: append to %s: nothing was written, because IfLast does not name the last record in redis: %w", s.name, err)
+			return evtlog.ID{}, false, fmt.Errorf("append to %s rejected, nothing was written: IfLast does not match the last record in Redis: %w", s.name, err)
 		}
 	}
 	return id, duplicate, err
@@ -141,7 +141,7 @@ func (g preconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.
 	last, err := s.lastRecordThrough(ctx, g.key, evtid.Max)
 	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.archive == nil {
 		err = &evtlog.UnreachableError{Stream: e.Stream, After: e.After, To: e.To,
-			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
+			Reason: "they were trimmed from Redis, and this process has no archive; set StreamConfig.Archive (archive in the server configuration), or append through a process that uses the archive"}
 	}
 	return last, err
 }

@@ -146,7 +146,7 @@ func (r tailReader) skipToWatermark(ctx context.Context) error {
 	s := r.stream
 	w, err := s.archive.Watermark(ctx, s.name)
 	if err != nil {
-		return fmt.Errorf("runtime: follow %s: read the archive's watermark: %w", s.name, err)
+		return fmt.Errorf("cannot follow %s: reading the archive's watermark: %w", s.name, err)
 	}
 	if r.live.top.Less(w) {
 		r.live.reset(w)

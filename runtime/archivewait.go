@@ -27,9 +27,9 @@ const (
 )
 
 var (
-	errMissingEverywhere = errors.New("redis does not have the record, and the archive has not reached it")
-	errLost              = fmt.Errorf("%w: it has lost the record before it was archived; append it again", evtlog.ErrUnavailable)
-	errRemoved           = errors.New("the archive lacks the record, which redis has lost or which was erased or has expired since")
+	errMissingEverywhere = errors.New("the record is not in Redis, and archiving has not reached its ID")
+	errLost              = fmt.Errorf("%w: the record was lost before it was archived; append it again", evtlog.ErrUnavailable)
+	errRemoved           = errors.New("the record was lost by Redis, was erased or has expired")
 )
 
 // WaitArchived waits until the record with the given ID is in the archive, where it survives the
@@ -43,12 +43,12 @@ var (
 func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	switch {
 	case s.archive == nil:
-		return configError("Archive", "nil", "WaitArchived needs the archive of "+string(s.name))
+		return configError("Archive", "nil", "WaitArchived requires an archive for "+string(s.name))
 	case id.IsZero():
-		return configError("id", id, "the zero id names no record; pass the result of an append")
+		return configError("id", id, "must not be zero; pass the ID that an append returned")
 	}
 	if err := s.awaitArchive(ctx, id)[0]; err != nil {
-		return fmt.Errorf("runtime: wait for %s in the archive of %s: %w", id, s.name, err)
+		return fmt.Errorf("cannot confirm that record %s of %s is archived: %w", id, s.name, err)
 	}
 	return nil
 }
@@ -163,7 +163,7 @@ func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, er
 		}
 		written[i].Err = s.unconfirmedError(ctx, ids[i], result)
 		if acceptedByRedis(err) {
-			err = fmt.Errorf("runtime: not all of %d records for %s are archived, see the receipts; the first: %w", len(receipts), s.name, written[i].Err)
+			err = fmt.Errorf("not all %d records of the batch were archived (see the receipts): %w", len(receipts), written[i].Err)
 		}
 	}
 	return err
@@ -179,7 +179,7 @@ func (s *Stream) unconfirmedError(ctx context.Context, id evtid.ID, result error
 		}
 		result = errRemoved
 	}
-	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: fmt.Errorf("redis has accepted it, but the archive has not confirmed it: %w", result)}
+	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: fmt.Errorf("Redis accepted the record, but the archive has not confirmed it: %w", result)}
 }
 
 // Only one process archives a stream at a time. To wake that process, a caller that waits for the
@@ -256,7 +256,7 @@ func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 				s.archiveSoon()
 			}
 		})
-		rt.cfg.Logger.Debug("the subscription to requests for archiving has ended", "error", err)
+		rt.cfg.Logger.Debug("subscription to archiving requests ended", "error", err)
 		attempt = nextAttempt(attempt, pause, time.Since(began))
 		pause = reconnect.Delay(attempt, rand.Float64())
 	}

@@ -30,7 +30,7 @@ func (s *Stream) hidesUnarchived() bool {
 func (s *Stream) archivedEnd(ctx context.Context) (evtid.ID, error) {
 	published, err := s.redis.PublishedWatermark(ctx)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("runtime: read %s: %w", s.name, err)
+		return evtid.ID{}, fmt.Errorf("cannot read %s: %w", s.name, err)
 	}
 	w, err := s.reader.Watermark(ctx)
 	if err != nil {
@@ -95,10 +95,10 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 	}
 	err = s.awaitArchive(ctx, id)[0]
 	if errors.Is(err, evtlog.ErrNotArchived) || errors.Is(err, errMissingEverywhere) {
-		return fmt.Errorf("%w: it has lost record %s before the record was archived; try again", evtlog.ErrUnavailable, id)
+		return fmt.Errorf("%w: record %s was lost before it was archived; try again", evtlog.ErrUnavailable, id)
 	}
 	if err != nil {
-		return fmt.Errorf("record %s is not archived yet; try again: %w", id, err)
+		return fmt.Errorf("record %s is not archived yet: %w", id, err)
 	}
 	return nil
 }

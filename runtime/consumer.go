@@ -72,7 +72,7 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	}
 	c := &Consumer{group: g, actor: actor}
 	if err := c.start(ctx, cfg.Name); err != nil {
-		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
+		return nil, fmt.Errorf("cannot start a consumer in group %s: %w", g.path(), err)
 	}
 	if startsAtEnd && s.hidesUnarchived() {
 		g.awaitSkipped(ctx)
@@ -120,7 +120,7 @@ func (g *Group) awaitSkipped(ctx context.Context) {
 		err = s.awaitVisible(ctx, last)
 	}
 	if err != nil {
-		s.rt.cfg.Logger.Warn("the new group may have skipped records that reads do not return yet", "stream", s.name, "group", g.name, "error", err)
+		s.rt.cfg.Logger.Warn("new group may have skipped records that are not readable yet", "stream", s.name, "group", g.name, "error", err)
 	}
 }
 
@@ -148,7 +148,7 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 		return
 	}
 	if info, err := s.Admin().Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
-		s.rt.cfg.Logger.WarnContext(ctx, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
+		s.rt.cfg.Logger.WarnContext(ctx, "consuming an empty stream, check its name", "stream", s.name, "group", g.name)
 	}
 }
 

@@ -52,7 +52,7 @@ func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 // startWriter starts the actors that are needed to store, retry or drop dead letters.
 func (d *deadStream) startWriter(ctx context.Context) error {
 	if err := d.log.name.Check(); err != nil { // each level of nesting makes the name longer
-		return fmt.Errorf("its dead letters could not be archived or erased: %w", err)
+		return fmt.Errorf("cannot archive or erase the dead letters: %w", err)
 	}
 	if err := d.log.startWriter(ctx); err != nil {
 		return err

@@ -32,13 +32,13 @@ func drain(ctx context.Context, consumers func() []*Consumer) error {
 		d := drainSet(consumers())
 		behind, err := d.unfinishedGroup(ctx)
 		if err != nil {
-			return fmt.Errorf("runtime: drain: group %s: %w%s", behind, err, d.lastFailure(behind))
+			return fmt.Errorf("cannot drain group %s: %w%s", behind, err, d.lastFailure(behind))
 		}
 		if behind == "" {
 			return nil
 		}
 		if err := supervise.Wait(ctx, drainPoll); err != nil {
-			return fmt.Errorf("runtime: drain: group %s is behind: %w%s", behind, err, d.lastFailure(behind))
+			return fmt.Errorf("group %s is still behind: %w%s", behind, err, d.lastFailure(behind))
 		}
 	}
 }
@@ -48,7 +48,7 @@ func drain(ctx context.Context, consumers func() []*Consumer) error {
 func (d drainSet) lastFailure(group string) string {
 	for _, m := range d {
 		if err := m.actor.Stats().LastFailure; err != nil && m.group.path() == group {
-			return "; the last error of its handler: " + err.Error()
+			return " (last handler error: " + err.Error() + ")"
 		}
 	}
 	return ""

@@ -62,7 +62,7 @@ func (l *entityLog) Logger() *slog.Logger { return l.stream.rt.cfg.Logger }
 func (l *entityLog) Expire() time.Duration { return l.stream.cfg.Expire }
 
 func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func() entitylog.Stats) (*supervise.Component, error) {
-	if err := l.stream.checkWritable("entities"); err != nil {
+	if err := l.stream.checkWritable("write to"); err != nil {
 		return nil, err
 	}
 	started, err := l.stream.node.Start(ctx, spec)

@@ -63,7 +63,7 @@ func (s *Stream) eraseOwn(ctx context.Context, keys []string) (int, error) {
 	defer s.activity.Touch() // a catch-up stream may need refilling
 	n, err := s.tiers().Erase(ctx, keys, s.archiveNow)
 	if err != nil {
-		return n, fmt.Errorf("runtime: erase in %s: %w", s.name, err)
+		return n, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
 	}
 	return n, nil
 }
@@ -99,10 +99,10 @@ func (s *Stream) Delete(ctx context.Context) error {
 	}
 	defer s.rt.copies.Invalidate()
 	if err := s.Close(ctx); err != nil {
-		return fmt.Errorf("runtime: delete %s: %w", s.name, err)
+		return fmt.Errorf("cannot delete %s: %w", s.name, err)
 	}
 	if err := s.deleteFromTiers(ctx); err != nil {
-		return fmt.Errorf("runtime: delete %s: %w", s.name, err)
+		return fmt.Errorf("cannot delete %s: %w", s.name, err)
 	}
 	return nil
 }

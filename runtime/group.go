@@ -135,7 +135,7 @@ func (g *Group) setPaused(ctx context.Context, paused bool) error {
 func syncPause(ctx context.Context, members []*Consumer) error {
 	for _, m := range members {
 		if err := m.actor.SyncPause(ctx); err != nil {
-			return fmt.Errorf("runtime: group %s: a member has not checked the pause yet: %w", m.group.path(), err)
+			return fmt.Errorf("a consumer has not yet checked whether group %s is paused: %w", m.group.path(), err)
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func awaitPaused(ctx context.Context, members []*Consumer) error {
 	}
 	for _, m := range members {
 		if err := m.actor.AwaitPause(ctx); err != nil {
-			return fmt.Errorf("runtime: pause: group %s: %w", m.group.path(), err)
+			return fmt.Errorf("group %s did not finish pausing: %w", m.group.path(), err)
 		}
 	}
 	return nil
@@ -227,7 +227,7 @@ func (g *Group) PlanSeek(ctx context.Context, after evtlog.ID) (SeekReport, erro
 func (g *Group) move(ctx context.Context, after evtid.ID, dryRun bool) (redislog.SeekPlan, error) {
 	archived, err := g.stream.Admin().Watermark(ctx)
 	if err != nil {
-		return redislog.SeekPlan{}, fmt.Errorf("runtime: seek of %s: the archive does not say how far it reaches, so nothing was moved: %w", g.path(), err)
+		return redislog.SeekPlan{}, fmt.Errorf("group %s was not moved: cannot read the archive's watermark: %w", g.path(), err)
 	}
 	return g.stream.redis.Group(g.name).Seek(ctx, after, archived, dryRun)
 }
@@ -318,7 +318,7 @@ func (g *Group) restore(ctx context.Context) error {
 	return g.stream.positions.Restore(ctx, g.name)
 }
 
-var errUnconfirmed = errors.New("no process with the archive has confirmed the change; a loss of redis undoes it until such a process has run")
+var errUnconfirmed = errors.New("the change is not confirmed in the archive, and would be undone if Redis lost its data; run a process that opens the stream with its archive")
 
 // change calls apply to modify the group in Redis, and waits until the result is archived if the
 // stream has an archive. apply must be idempotent, because it may be called more than once.

@@ -389,7 +389,7 @@ func TestLagOfDeletedGroupIsUnknown(t *testing.T) {
 	}
 	srv.Do("DEL", testStream.Key()) // keeps the paused flag, so that the consumer does not recreate the group
 	lags, err := rt.Stream(testStream).Admin().Lags(testContext(t))
-	if err != nil || len(lags) != 1 || lags[0].Exact || !strings.Contains(lags[0].Why, "does not exist") {
+	if err != nil || len(lags) != 1 || lags[0].Exact || !strings.Contains(lags[0].Why, "missing from Redis") {
 		t.Errorf("%+v, %v", lags, err)
 	}
 }

@@ -119,7 +119,7 @@ func (s *Stream) waitForRestoreByPeer(ctx context.Context) error {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: this process lacks the archive of %s, and no other one has restored the keys within %s; start one, or set StreamConfig.Archive (for serve: archive). If the stream no longer has an archive, delete %s in Redis and restart this process",
+	return fmt.Errorf("%w: this process has no archive for %s, and no other process restored the keys within %s; start a process that uses the archive, or set StreamConfig.Archive (archive in the server configuration), or, if the stream no longer has an archive, delete the Redis key %s and restart this process",
 		evtlog.ErrUnreachable, s.name, peerTimeout, redislog.IdempotencyRestoredKey(s.name))
 }
 

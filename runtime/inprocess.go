@@ -23,7 +23,7 @@ func (s *Stream) archiveAfterStop() error {
 	ctx := context.Background()
 	_ = s.node.Stop(ctx) // waits for the publisher's last append; the caller's own stop reports the errors
 	if err := s.archiver.Flush(ctx); err != nil {
-		return fmt.Errorf("runtime: the newest acknowledged records of %s are not archived, and are lost when the in-process Redis stops: %w", s.name, err)
+		return fmt.Errorf("the newest acknowledged records of %s are not archived, and will be lost when the in-process Redis stops: %w", s.name, err)
 	}
 	return nil
 }

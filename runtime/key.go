@@ -46,7 +46,7 @@ type Log interface {
 
 func (s *Stream) scope() (_ *Stream, key string, err error) { return s, "", nil }
 
-const keyRule = "a key has 1 to 256 bytes, and no NUL"
+const keyRule = "must be 1 to 256 bytes long and must not contain NUL"
 
 func (k *Key) scope() (s *Stream, key string, err error) {
 	if evtlog.CheckKey(k.name) != nil {
@@ -140,7 +140,7 @@ func (k *Key) check(fields []evtlog.Field) error {
 		return &evtlog.FieldError{Name: evtlog.KeyField, Reason: err.Error()}
 	}
 	if i := slices.IndexFunc(fields, isKeyField); i >= 0 && fields[i].Value != k.name {
-		reason := fmt.Sprintf("it is %.40q in an append to the key %q; remove it, or append to the stream", fields[i].Value, k.name)
+		reason := fmt.Sprintf("%.40q does not match the append's key %q; remove the field, or append to the stream instead", fields[i].Value, k.name)
 		return &evtlog.FieldError{Index: i, Name: evtlog.KeyField, Reason: reason}
 	}
 	return nil

@@ -88,34 +88,34 @@ func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 		}
 		return slog.LevelError, msg, []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
 	case notice.Rewound:
-		return slog.LevelWarn, "redis may lack archived records, groups get them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
+		return slog.LevelWarn, "Redis may be missing archived records, groups will read them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
 	case notice.Drained:
-		return slog.LevelDebug, "own pending records drained", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+		return slog.LevelDebug, "consumer drained its pending records", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
 	case notice.Reclaimed:
-		return slog.LevelInfo, "records of dead peers taken over", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+		return slog.LevelInfo, "claimed pending records of inactive consumers", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
 	case notice.HandlerFailed:
 		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
 	case notice.DeadLettered:
 		return slog.LevelError, "record moved to the dead-letter stream", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "redis_id", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
 	case notice.GroupStartedAtEnd:
-		return slog.LevelWarn, "group was created at the end of the log; if it existed before, move it back with a seek", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
+		return slog.LevelWarn, "group created at the end of the log, seek it back if it existed before", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
 	case notice.GroupRecreated:
-		return slog.LevelWarn, "group had been deleted and was created again", []any{"stream", e.Stream, "group", e.Group, "at", e.At}
+		return slog.LevelWarn, "deleted group recreated", []any{"stream", e.Stream, "group", e.Group, "at", e.At}
 	case notice.GroupRestored:
-		return slog.LevelInfo, "group was restored from the archive", []any{"stream", e.Stream, "group", e.Group, "after", e.After, "unfinished", e.Unfinished, "paused", e.Paused}
+		return slog.LevelInfo, "group restored from the archive", []any{"stream", e.Stream, "group", e.Group, "after", e.After, "unfinished", e.Unfinished, "paused", e.Paused}
 	case notice.PositionsNotStored:
-		return slog.LevelWarn, "the newest positions of groups may be only in redis", []any{"stream", e.Stream, "group", e.Group, "err", e.Err}
+		return slog.LevelWarn, "group positions may not be archived", []any{"stream", e.Stream, "group", e.Group, "err", e.Err}
 	case notice.GroupRepositioned:
-		return slog.LevelWarn, "group was ahead of its stream and was moved back", []any{"stream", e.Stream, "group", e.Group, "from", e.From, "to", e.To}
+		return slog.LevelWarn, "group was ahead of its stream, moved back", []any{"stream", e.Stream, "group", e.Group, "from", e.From, "to", e.To}
 	case notice.ForeignRecord:
-		return slog.LevelWarn, "record of another program was skipped", []any{"stream", e.Stream, "group", e.Group, "redis_id", e.Entry}
+		return slog.LevelWarn, "skipped unsupported entry from another Redis client", []any{"stream", e.Stream, "group", e.Group, "redis_id", e.Entry}
 	case notice.ServerWarning:
 		if e.Cleared {
-			return slog.LevelInfo, "setting of redis was corrected", []any{"warning", e.Warning}
+			return slog.LevelInfo, "Redis configuration warning cleared", []any{"warning", e.Warning}
 		}
-		return slog.LevelWarn, "setting of redis", []any{"warning", e.Warning}
+		return slog.LevelWarn, "Redis configuration warning", []any{"warning", e.Warning}
 	case notice.Unbranded: // happens for every record that another client adds with XADD
-		return slog.LevelDebug, "record without its id", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
+		return slog.LevelDebug, "record has a missing or mismatched id field", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
 	}
 	return slog.LevelInfo, "notice", []any{"notice", e}
 }

@@ -43,27 +43,27 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	if rt.host != nil {
 		unlock, err := rt.host.LockStream(ctx, cfg.Name)
 		if err != nil {
-			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+			return nil, fmt.Errorf("cannot open %s: %w", cfg.Name, err)
 		}
 		defer unlock()
 		cfg, err = rt.host.Configure(ctx, cfg)
 		if err != nil {
-			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+			return nil, fmt.Errorf("cannot open %s: %w", cfg.Name, err)
 		}
 	}
 	nodes, err := rt.system.Root().Start(context.WithoutCancel(ctx), supervise.Spec{Name: "stream/" + string(cfg.Name)})
 	if errors.Is(err, evtlog.ErrStopped) {
-		return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+		return nil, fmt.Errorf("cannot open %s: %w", cfg.Name, err)
 	} else if err != nil {
-		return nil, configError("Name", cfg.Name, "the stream is open in this runtime; use Runtime.Stream, or close it first")
+		return nil, configError("Name", cfg.Name, "the stream is already open in this runtime; use Runtime.Stream, or close the stream first")
 	}
 	s := rt.newStream(rt.ended, cfg, nodes[0])
 	if err := s.open(ctx); err != nil {
 		s.end()
-		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
+		return nil, errors.Join(fmt.Errorf("cannot open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
 	}
 	if s.acknowledgesFromMemory() {
-		rt.cfg.Logger.Warn("with batch durability on the in-process Redis, a crash loses acknowledged records that are not archived yet", "stream", cfg.Name)
+		rt.cfg.Logger.Warn("batch durability on the in-process Redis can lose acknowledged records in a crash", "stream", cfg.Name)
 	}
 	return s, nil
 }
@@ -170,7 +170,7 @@ func (s *Stream) expireAtOpen(ctx context.Context) {
 	defer cancel()
 	for _, stream := range []*Stream{s, s.Dead()} {
 		if err := stream.restoreAndExpire(ctx, s.cfg.Expire); err != nil {
-			s.rt.cfg.Logger.Warn("expired records may be delivered until the next expiry succeeds", "stream", stream.name, "error", err)
+			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "error", err)
 		}
 	}
 }
@@ -373,7 +373,7 @@ func (rt *Runtime) Exists(ctx context.Context, name evtlog.StreamName) (bool, er
 	}
 	info, err := rt.client.Log(name).Info(ctx)
 	if err != nil {
-		return false, fmt.Errorf("runtime: look for %s: %w", name, err)
+		return false, fmt.Errorf("cannot look up %s: %w", name, err)
 	}
 	if info.Exists || rt.cfg.Archive == nil {
 		return info.Exists, nil
@@ -381,7 +381,7 @@ func (rt *Runtime) Exists(ctx context.Context, name evtlog.StreamName) (bool, er
 	for _, part := range []evtlog.StreamName{name, name.Positions(), name.Dead()} {
 		found, err := hasRecords(ctx, rt.cfg.Archive, part)
 		if err != nil {
-			return false, fmt.Errorf("runtime: look for %s in the archive: %w", name, err)
+			return false, fmt.Errorf("cannot look up %s in the archive: %w", name, err)
 		}
 		if found {
 			return true, nil
@@ -396,7 +396,7 @@ func (rt *Runtime) Exists(ctx context.Context, name evtlog.StreamName) (bool, er
 // exists. It returns [evtlog.ErrReadOnlyStream] for a read-only stream.
 func (a Admin) Create(ctx context.Context) error {
 	if err := a.stream.create(ctx); err != nil {
-		return fmt.Errorf("runtime: create %s: %w", a.stream.name, err)
+		return fmt.Errorf("cannot create %s: %w", a.stream.name, err)
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func (g *Group) info(ctx context.Context) (redislog.GroupInfo, error) {
 func (g *Group) checkNotForeign(ctx context.Context) error {
 	info, err := g.info(ctx)
 	if err == nil && !info.HasCatchUp {
-		return configError("group", g.name, "only other programs use it, so acknowledge or claim its records with their tools")
+		return configError("group", g.name, "only other Redis clients use this group; acknowledge or claim its records with XACK or XCLAIM")
 	}
 	return err
 }
@@ -187,7 +187,7 @@ func (g *Group) RetryNow(ctx context.Context, record evtlog.ID) error {
 }
 
 func (g *Group) notPending(record evtlog.ID) error {
-	return fmt.Errorf("runtime: record %s in the group %s: %w; list the pending records again", record, g.path(), evtlog.ErrNotPending)
+	return fmt.Errorf("%w: %s in group %s; list the pending records again", evtlog.ErrNotPending, record, g.path())
 }
 
 // DeadLetterNow moves a pending record to the dead-letter stream without another attempt, and
@@ -247,20 +247,20 @@ func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter) error {
 		return nil
 	}
 	if err := s.Dead().awaitArchive(ctx, l.ID)[0]; err != nil {
-		return fmt.Errorf("redis has accepted the letter, but the archive has not confirmed it: %w", err)
+		return fmt.Errorf("Redis accepted the dead letter, but the archive has not confirmed it: %w", err)
 	}
 	return nil
 }
 
 func (g *Group) deadLetterError(record evtlog.ID, err error) error {
-	return fmt.Errorf("runtime: dead-letter record %s of %s: %w", record, g.path(), err)
+	return fmt.Errorf("cannot dead-letter record %s of group %s: %w", record, g.path(), err)
 }
 
 // deadLetter builds the dead letter for DeadLetterNow.
 func (p PendingRecord) deadLetter(group string, now time.Time) redislog.DeadLetter {
 	reason := "dead-lettered on request"
 	if p.LastError != "" {
-		reason += "; last error: " + p.LastError
+		reason += ", last error: " + p.LastError
 	}
 	return redislog.DeadLetter{Record: p.Record, Group: group, Reason: reason, Attempts: p.Attempts, First: p.FailedAt, Last: now}
 }
@@ -295,5 +295,5 @@ func (g *Group) trimmedRecord(ctx context.Context, id evtlog.ID) (evtlog.Record,
 	for r, err := range g.stream.Read(ctx, evtlog.Window{After: id.Prev(), To: id}) {
 		return r, err
 	}
-	return evtlog.Record{}, g.deadLetterError(id, errors.New("another program has removed it, and no archive of this runtime has it; a running member reports and acknowledges it"))
+	return evtlog.Record{}, g.deadLetterError(id, errors.New("another Redis client removed the record, and it is not in this runtime's archive; run a consumer, which reports the loss and acknowledges the record"))
 }

@@ -28,7 +28,7 @@ func (l producerLog) prepare(precondition evtlog.Precondition, records, rest [][
 	for _, fields := range rest {
 		a.Rest = append(a.Rest, evtlog.Record{Fields: fields})
 	}
-	return s, a, s.checkWritable("append")
+	return s, a, s.checkWritable("append to")
 }
 
 func (l producerLog) AppendConditional(ctx context.Context, precondition evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
@@ -64,7 +64,7 @@ func (l producerLog) State(ctx context.Context, name string) (producer.State, er
 		return producer.State{}, err
 	}
 	if err := s.awaitVisible(ctx, state.Last); err != nil { // the client treats the state as an acknowledgement
-		return producer.State{}, fmt.Errorf("runtime: read the state of producer %q in %s: %w", name, s.name, err)
+		return producer.State{}, fmt.Errorf("cannot read the state of producer %q in %s: %w", name, s.name, err)
 	}
 	err = s.setRecent(ctx, &state)
 	return state, err

@@ -42,7 +42,7 @@ func (s *settingsChecker) check(ctx context.Context) {
 	servers, err := s.servers(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			s.log.Warn("the settings of redis could not be read", "err", err)
+			s.log.Warn("cannot read Redis configuration", "err", err)
 		}
 		return
 	}

@@ -112,7 +112,7 @@ func (s *Stream) checkWritable(what string) error {
 	if s.role == writerRole {
 		return nil
 	}
-	return fmt.Errorf("runtime: %s: %w: append in the process that writes %s, or open it without ReadOnly", what, evtlog.ErrReadOnlyStream, s.name)
+	return fmt.Errorf("cannot %s %s: %w; use the process that writes the stream, or open it without ReadOnly", what, s.name, evtlog.ErrReadOnlyStream)
 }
 
 // Name returns the stream's name.
@@ -141,7 +141,7 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // up. If no record is archived or evicted for ten seconds, the error is [evtlog.ErrOutOfMemory],
 // and nothing was written.
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error) {
-	if err := s.checkWritable("append"); err != nil {
+	if err := s.checkWritable("append to"); err != nil {
 		return evtid.ID{}, err
 	}
 	id, err := s.writer.Append(ctx, fields...)
@@ -156,7 +156,7 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID,
 // If a record is invalid, or the batch exceeds 64 MiB ([*evtlog.TooLargeError]), nothing is sent
 // and no receipts are returned.
 func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
-	if err := s.checkWritable("append"); err != nil {
+	if err := s.checkWritable("append to"); err != nil {
 		return nil, err
 	}
 	receipts, err := s.writer.AppendBatch(ctx, records...)
@@ -172,7 +172,7 @@ func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]
 // [evtid.ValidBranded]. It defaults to the record's own ID. Announce returns the same errors as
 // [Stream.Append].
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error) {
-	if err := s.checkWritable("announce"); err != nil {
+	if err := s.checkWritable("announce in"); err != nil {
 		return evtid.ID{}, err
 	}
 	return s.writer.Announce(ctx, event, fields...)
@@ -183,7 +183,7 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 // record was not written and never will be, and another UncertainError if ctx ends before the
 // outcome is known. The zero ID is rejected with an [*evtid.ParseError].
 func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
-	if err := s.checkWritable("resolve"); err != nil {
+	if err := s.checkWritable("resolve an append to"); err != nil {
 		return err
 	}
 	err := s.writer.Resolve(ctx, id)

@@ -86,10 +86,10 @@ func receive(ctx context.Context, sub *redislog.Subscription, yield func(evtlog.
 // Publish returns an error and sends nothing.
 func (rt *Runtime) Publish(ctx context.Context, queue string, a evtlog.Announcement) (receivers int64, err error) {
 	if err := evtid.ValidBranded(a.Job); err != nil {
-		return 0, fmt.Errorf("runtime: publish in %s: %w; set Job to a branded id, such as that of a record", queue, err)
+		return 0, fmt.Errorf("cannot publish to queue %s: %w; set Job to an ID with a three-letter prefix, such as a record's ID", queue, err)
 	}
 	if a.ID.IsZero() && !a.Prev.IsZero() {
-		return 0, &evtlog.FieldError{Name: wire.AnnouncementPrevField, Reason: "it is sent only with an ID; set ID, or leave Prev zero"}
+		return 0, &evtlog.FieldError{Name: wire.AnnouncementPrevField, Reason: "Prev requires an ID; set ID, or leave Prev zero"}
 	}
 	return rt.client.Publish(ctx, queue, wire.AppendAnnouncement(nil, a))
 }

@@ -32,11 +32,11 @@ func (s *Stream) Trim(ctx context.Context, keep evtlog.Keep) (removed int64, err
 		return 0, err
 	}
 	if keep.All() {
-		return 0, configError("keep", "the zero Keep", "it keeps everything; give KeepLast with 1 or more, or KeepFor")
+		return 0, configError("keep", "", "the zero Keep would trim nothing; use KeepFor, or KeepLast with at least 1")
 	}
 	removed, err = s.trim(ctx, keep)
 	if err != nil {
-		return removed, fmt.Errorf("runtime: trim %s: %w", s.name, err)
+		return removed, fmt.Errorf("cannot trim %s: %w", s.name, err)
 	}
 	return removed, nil
 }
@@ -67,15 +67,15 @@ func (s *Stream) checkMayTrim(ctx context.Context) error {
 	case s.ended.Err() != nil:
 		return evtlog.ErrStopped
 	case s.role == deadLetterRole:
-		return fmt.Errorf("%w: dead letters have a limit of their own; retry or drop them", evtlog.ErrReadOnlyStream)
+		return fmt.Errorf("%w: dead-letter streams are trimmed automatically; retry or drop the dead letters instead", evtlog.ErrReadOnlyStream)
 	case s.role == writerRole:
 		return nil
 	case s.archive == nil:
-		return fmt.Errorf("%w: open it with the archive of its writer, or without ReadOnly if it has no archive", evtlog.ErrReadOnlyStream)
+		return fmt.Errorf("%w; open it with the archive that its writer uses, or without ReadOnly if it has no archive", evtlog.ErrReadOnlyStream)
 	}
 	w, err := s.archive.Watermark(ctx, s.name)
 	if err == nil && w.IsZero() {
-		return errors.New("this archive has no record of it; give the archive of its writer, or wait until that has archived one")
+		return errors.New("this archive contains no records of the stream; use the same archive as the stream's writer, or wait until the writer has archived a record")
 	}
 	return err
 }

@@ -122,7 +122,7 @@ func (h *heldStream) expectWait(c *runtime.Consumer) {
 	h.t.Helper()
 	wait.For(h.t, "the report", func() bool {
 		return len(h.handled) > 0 || c.Stats().Queued > 0 && slices.ContainsFunc(h.rt.Health().Components, func(c runtime.Component) bool {
-			return c.Err != nil && strings.Contains(c.Err.Error(), "group g waits until the archive has")
+			return c.Err != nil && strings.Contains(c.Err.Error(), "group g is waiting for record")
 		})
 	})
 	if len(h.handled) > 0 {

@@ -148,7 +148,7 @@ func (a *Archiver) ArchiveAndTrim(ctx context.Context) error {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("archiver: archive and trim %s: %w; that process archives and trims the stream", a.cfg.Stream, evtlog.ErrStandby)
+			return fmt.Errorf("cannot archive and trim %s: %w", a.cfg.Stream, evtlog.ErrStandby)
 		}
 		if err := supervise.Wait(ctx, trimming.LeaseTTL/3); err != nil {
 			return err
@@ -209,10 +209,10 @@ func (a *Archiver) Flush(ctx context.Context) error {
 // flushAtStop archives the remaining records when the actor stops. It trims nothing.
 func (a *Archiver) flushAtStop(ctx context.Context, deadline time.Time) error {
 	if err := a.waitUntilArchived(ctx, min(a.cfg.Interval*3/2, time.Until(deadline)/2)); err != nil {
-		return fmt.Errorf("the archiver of %s stopped before it had archived the newest records in redis: %w", a.cfg.Stream, stopCause(ctx, err))
+		return fmt.Errorf("archiving of %s stopped before it reached the newest records in Redis: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
 	if err := a.checkHeadAtStop(ctx); err != nil {
-		return fmt.Errorf("%s is archived, but its newest records may be redelivered if redis loses its data: %w", a.cfg.Stream, stopCause(ctx, err))
+		return fmt.Errorf("%s is archived, but its newest records may be redelivered if Redis loses its data: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func (a *Archiver) rewind(ctx context.Context, watermark evtid.ID) (published ev
 		a.cfg.OnPublish()
 	}
 	for _, group := range r.Skipped {
-		a.reportSkipped(redislog.SkippedGroup{Group: group, Span: r.Span}, "redis came back without them, perhaps", true)
+		a.reportSkipped(redislog.SkippedGroup{Group: group, Span: r.Span}, "possibly lost in a Redis restart or failover", true)
 	}
 	for ; len(a.uncheckedRewinds) > 0; a.uncheckedRewinds = a.uncheckedRewinds[1:] {
 		if err := a.reportBelowWatermark(ctx, a.uncheckedRewinds[0]); err != nil {
@@ -173,7 +173,7 @@ func (a *Archiver) trim(ctx context.Context, through evtid.ID) error {
 		a.notifyCatchUp()
 	}
 	for _, s := range res.Skipped {
-		a.reportSkipped(s, "they were trimmed", false)
+		a.reportSkipped(s, "trimmed", false)
 	}
 	var moved *redislog.WatermarkError
 	if errors.As(err, &moved) {
@@ -185,7 +185,7 @@ func (a *Archiver) trim(ctx context.Context, through evtid.ID) error {
 // reportSkipped reports records as lost to a group that only other Redis clients consume, because
 // such a group does not read a catch-up stream.
 func (a *Archiver) reportSkipped(s redislog.SkippedGroup, why string, uncertain bool) {
-	lost := s.Lost(a.cfg.Stream, why+" before the group had finished them, and only other programs use it; the archive has them")
+	lost := s.Lost(a.cfg.Stream, why+" before the group finished them (the archive contains them, but only other Redis clients use this group)")
 	lost.Uncertain = lost.Uncertain || uncertain
 	a.reportLost(lost)
 }

@@ -2,7 +2,6 @@ package publisher
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -202,7 +201,7 @@ func (a *publisherActor) checkIdle() {
 func (a *publisherActor) retry(f writerFailed) {
 	switch {
 	case !a.hasStarted && redislog.Classify(f.err) == redislog.Terminal:
-		err := supervise.Terminal(fmt.Errorf("publisher: %s: %w", a.name, f.err))
+		err := supervise.Terminal(f.err)
 		a.queue.close(err)
 		a.self.Fail(err)
 	case f.attempts == 0:

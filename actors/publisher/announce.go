@@ -31,7 +31,7 @@ const (
 // and returns an [*evtlog.FieldError]. It can also return the errors of [Publisher.Append].
 func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
 	if p.name.Adopted() {
-		return evtid.ID{}, &evtlog.ConfigError{Field: "Name", Value: p.name.String(), Reason: "announcements need a queue; use Append and Follow, or a name such as queue/name"}
+		return evtid.ID{}, &evtlog.ConfigError{Field: "Name", Value: p.name.String(), Reason: "announcements require a stream name of the form queue/name; use such a name, or use Append and Follow"}
 	}
 	if err := checkAnnouncement(event, fields); err != nil {
 		return evtid.ID{}, err
@@ -39,7 +39,7 @@ func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog
 	header := append(make([]evtlog.Field, 0, 2), evtlog.F(eventField, event))
 	if i := slices.IndexFunc(fields, isJob); i >= 0 {
 		if _, err := keyspace.JobKey(p.name.Queue(), fields[i].Value); err != nil {
-			return evtid.ID{}, fmt.Errorf("publisher: announce %s in %s: %w", event, p.name, err)
+			return evtid.ID{}, fmt.Errorf("cannot announce %s in %s: %w", event, p.name, err)
 		}
 		// Store the job directly after the event, as other clients of this format do.
 		header = append(header, fields[i])
@@ -116,7 +116,7 @@ func isJob(f evtlog.Field) bool { return f.Name == jobField }
 // the announcement's JSON object. JSON parsers disagree about which duplicate wins.
 func checkAnnouncement(event string, fields []evtlog.Field) error {
 	if event == "" {
-		return &evtlog.FieldError{Name: eventField, Reason: "an announcement needs the name of its event"}
+		return &evtlog.FieldError{Name: eventField, Reason: "an announcement requires an event name"}
 	}
 	jobs := 0
 	for i, f := range fields {
@@ -125,7 +125,7 @@ func checkAnnouncement(event string, fields []evtlog.Field) error {
 		}
 		switch {
 		case f.Name == evtlog.IDField, f.Name == eventField, f.Name == wire.AnnouncementIDField, f.Name == wire.AnnouncementPrevField, jobs > 1:
-			return &evtlog.FieldError{Index: i, Name: f.Name, Reason: "the announcement has a member of this name already; choose another"}
+			return &evtlog.FieldError{Index: i, Name: f.Name, Reason: "the announcement already contains a field with this name; rename the field"}
 		}
 	}
 	return nil

@@ -82,7 +82,7 @@ func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Lo
 			}
 			return id, isDuplicate(a), nil
 		case redislog.Mismatch:
-			err = rejectedError(p.name, fmt.Errorf("%w: the first append with the key %.100q is %s; repeat that one exactly, or use a new key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
+			err = rejectedError(p.name, fmt.Errorf("%w: %.100q belongs to record %s; retry with identical records, or use a new idempotency key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
 		case redislog.Unrestored:
 			restores++
 			err = p.restoreKeys(ctx, log, a, restores)
@@ -119,11 +119,11 @@ func (p *Publisher) readLast(ctx context.Context, log Log, a *redislog.Atomic, s
 		stale.count++
 	}
 	if stale.count >= maxStaleReads && time.Since(stale.first) > staleReadTimeout {
-		return rejectedError(p.name, fmt.Errorf("%w: IfLast has read the last id %d times, and each read took longer than records stay in Redis; keep them there for longer, or check the archive", evtlog.ErrUnavailable, stale.count))
+		return rejectedError(p.name, fmt.Errorf("%w: IfLast read the last ID %d times, and each read took longer than records stay in Redis; raise the retention, or check the archive", evtlog.ErrUnavailable, stale.count))
 	}
 	a.Last, err = log.Last(ctx, a.Since, a.Last)
 	if err != nil {
-		return rejectedError(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
+		return rejectedError(p.name, fmt.Errorf("cannot read the last ID for IfLast: %w", err))
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (p *Publisher) readLast(ctx context.Context, log Log, a *redislog.Atomic, s
 // checkAtomic validates the records, and returns the bytes that the queue charges for them.
 func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 	if len(records) == 0 {
-		return 0, rejectedError(p.name, fmt.Errorf("%w: an atomic append needs at least one record", evtlog.ErrBadField))
+		return 0, rejectedError(p.name, fmt.Errorf("%w: an atomic append requires at least one record", evtlog.ErrBadField))
 	}
 	size := 0
 	for i, r := range records {
@@ -143,7 +143,7 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 	}
 	exceedsQueue := cost+wire.MaxIdempotencyTagBytes > p.queue.limits.bytes
 	if len(records) > wire.MaxAtomicRecords || size > evtlog.MaxRecordBytes || exceedsQueue {
-		return 0, rejectedError(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
+		return 0, rejectedError(p.name, fmt.Errorf("%w: the atomic append contains %d records of %d bytes in total, but the limits are %d records and %d bytes; split the append",
 			evtlog.ErrTooLarge, len(records), size, wire.MaxAtomicRecords, evtlog.MaxRecordBytes))
 	}
 	return cost, nil
@@ -251,10 +251,10 @@ func isDuplicate(a *redislog.Atomic) bool {
 func (p *Publisher) checkOriginalExists(ctx context.Context, log Log, first redislog.FirstAppend) error {
 	lost, err := log.Lost(ctx, first)
 	if err != nil {
-		return fmt.Errorf("publisher: append to %s: its idempotency key was used for %s, which could not be read; repeat it with the same key: %w", p.name, first.ID, err)
+		return fmt.Errorf("cannot confirm the append to %s (a retry with the same idempotency key is safe): reading the original record %s: %w", p.name, first.ID, err)
 	}
 	if lost {
-		return rejectedError(p.name, fmt.Errorf("%w: its idempotency key was used for %s, which was lost or erased since; to write it again, use a new key", evtlog.ErrNotArchived, first.ID))
+		return rejectedError(p.name, fmt.Errorf("%w: the idempotency key belongs to record %s, which has been lost or erased; use a new idempotency key to append the record again", evtlog.ErrNotArchived, first.ID))
 	}
 	return nil
 }
@@ -263,10 +263,10 @@ func (p *Publisher) checkOriginalExists(ctx context.Context, log Log, first redi
 // such outcomes in this call, including the current one.
 func (p *Publisher) restoreKeys(ctx context.Context, log Log, a *redislog.Atomic, count int) error {
 	if count > maxRestores {
-		return rejectedError(p.name, fmt.Errorf("%w: Redis still lacks idempotency keys after %d restores; check that it is stable and that the archive is the right one, and repeat the append", evtlog.ErrUnavailable, maxRestores))
+		return rejectedError(p.name, fmt.Errorf("%w: idempotency keys are still missing after %d restores; check that Redis is stable and that the archive is the correct one, and try again", evtlog.ErrUnavailable, maxRestores))
 	}
 	if err := log.RestoreKeys(ctx, a.Connection); err != nil {
-		return rejectedError(p.name, fmt.Errorf("its idempotency key may have been lost with Redis, and the keys could not be restored; repeat it with the same key: %w", err))
+		return rejectedError(p.name, fmt.Errorf("cannot restore the idempotency keys that Redis may have lost (a retry with the same key is safe): %w", err))
 	}
 	a.Source = log.KeySource()
 	return nil

@@ -102,7 +102,7 @@ func (b *backpressure) err() error {
 	if b.level < behind {
 		return nil
 	}
-	return fmt.Errorf("%w of %s: appends wait once %d MB are not archived; append more slowly, or give the archive more CPU and a faster disk",
+	return fmt.Errorf("%w to %s: backpressure applies at %d MB of unarchived records; append more slowly, or give the archive more CPU and a faster disk",
 		errArchiverBehind, b.queue.stream, b.backlog.limit/1e6)
 }
 

@@ -45,7 +45,7 @@ func (p *Publisher) reserveMemory(ctx context.Context, cost int) error {
 		return nil
 	case errors.Is(err, ctx.Err()):
 		q.countUnsent(ctx)
-		return overloadedError(fmt.Errorf("%w, while the in-process Redis was full; slow down and try again", context.Cause(ctx)), p.name)
+		return overloadedError(fmt.Errorf("%w while the in-process Redis was full; slow down and try again", context.Cause(ctx)), p.name)
 	}
 	p.stats.rejected.Add(1)
 	return rejectedError(p.name, err)

@@ -277,7 +277,7 @@ func TestIDsFarAheadOfClockAreReported(t *testing.T) {
 	}
 	wait.For(t, "it is reported", func() bool {
 		err := b.system.Tree()[0].Err
-		return err != nil && strings.Contains(err.Error(), "ahead of the clock")
+		return err != nil && strings.Contains(err.Error(), "ahead of the Redis clock")
 	})
 }
 
@@ -292,7 +292,7 @@ func TestRecordThatBreaksConnectionDoesNotBlockOthers(t *testing.T) {
 		t.Fatalf("%+v, %v", receipts, err)
 	}
 	var uncertain *evtlog.UncertainError
-	if !errors.As(receipts[1].Err, &uncertain) || !strings.Contains(err.Error(), "lower limit") {
+	if !errors.As(receipts[1].Err, &uncertain) || !strings.Contains(err.Error(), "size limit of Redis or a proxy") {
 		t.Fatalf("the record over the limit: %v", receipts[1].Err)
 	}
 	var rejected *evtlog.RejectedError

@@ -26,7 +26,7 @@ const (
 	measurePageSize = 100
 )
 
-var errNoRoom = errors.New("its dead letters are not archived yet, so failed records stay pending; check the process that has the archive")
+var errNoRoom = errors.New("the dead letters are not archived yet, so failed records stay pending; check the process that archives the stream")
 
 // DeadLimit limits the Redis memory of a dead-letter stream to [redislog.Log.MemoryShare] by
 // trimming the oldest dead letters. If any process archives the source stream, only archived dead
@@ -108,7 +108,7 @@ func (d *DeadLimit) enforce(ctx context.Context) error {
 	case d.fullSince.IsZero():
 		d.fullSince = time.Now()
 	case time.Since(d.fullSince) > archiverTimeout:
-		return fmt.Errorf("retention: %s is at its limit of %d bytes: %w", d.Dead.Stream(), limit, errNoRoom)
+		return fmt.Errorf("%s has reached its limit of %d bytes: %w", d.Dead.Stream(), limit, errNoRoom)
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func (d *DeadLimit) trim(ctx context.Context, limit int) error {
 	if !archived {
 		d.Observer.Emit(notice.Lost{
 			Stream: d.Dead.Stream(), After: oldest.Prev(), To: through, Uncertain: err != nil,
-			Reason: fmt.Sprintf("the oldest dead letters were trimmed at the limit of %d bytes; give %s an archive to keep all", limit, d.Source.Stream()),
+			Reason: fmt.Sprintf("the oldest dead letters were trimmed at the limit of %d bytes; add an archive to %s to keep all dead letters", limit, d.Source.Stream()),
 		})
 	}
 	return err

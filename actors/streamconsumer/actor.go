@@ -178,7 +178,7 @@ func (a *memberActor) reconnect(err error) {
 		return
 	}
 	a.count.reconnects.Add(1)
-	a.cfg.Logger.Warn("connection of the consumer ended", "err", err)
+	a.cfg.Logger.Warn("consumer connection lost", "err", err)
 	a.report(err)
 	if time.Since(a.loopStarted) > healthyAfter {
 		a.failures = 0
@@ -303,7 +303,7 @@ func (c *Consumer) AwaitPause(ctx context.Context) error {
 		case <-p.reached.Done():
 			return nil
 		case <-ctx.Done():
-			return fmt.Errorf("a handler still runs, or redis does not reply: %w", context.Cause(ctx))
+			return fmt.Errorf("a handler is still running, or Redis is unavailable: %w", context.Cause(ctx))
 		case <-p.ended:
 		case <-c.component().Done():
 		}
@@ -312,7 +312,7 @@ func (c *Consumer) AwaitPause(ctx context.Context) error {
 	case <-c.component().Done():
 		return nil
 	default:
-		return errors.New("it was resumed before all members had paused")
+		return errors.New("the group was resumed before all consumers had paused")
 	}
 }
 

@@ -28,7 +28,7 @@ type batch struct {
 	err        error
 }
 
-var errBatchPanicked = errors.New("evtlog: the handler of the batch panicked")
+var errBatchPanicked = errors.New("batch handler panicked")
 
 func (b *batcher) deliver(ctx context.Context, d evtlog.Delivery, companions []evtlog.Delivery) error {
 	joined, first := b.join(ctx, d, companions)

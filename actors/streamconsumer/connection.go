@@ -145,7 +145,7 @@ func (m *member) stop() error {
 		running := m.workers.load(time.Time{}).running // before their results are collected
 		m.finishEnded()
 		if err := m.conn.flush(); err != nil {
-			m.cfg.Logger.Warn("the last acknowledgements were not sent; their records will be delivered again", "records", m.conn.reader.QueuedAcks(), "err", err)
+			m.cfg.Logger.Warn("cannot send final acknowledgements, records will be redelivered", "records", m.conn.reader.QueuedAcks(), "err", err)
 			return err
 		}
 		if running == 0 {
@@ -169,7 +169,7 @@ func (m *member) stopAfterPanic() {
 // releaseAtStop gives records back to the group, without counting their delivery.
 func (m *member) releaseAtStop(ids ...evtid.ID) {
 	if err := m.releaseRecords(ids); err != nil {
-		m.cfg.Logger.Debug("records were not given back; other members take them after MinIdle", "err", err)
+		m.cfg.Logger.Debug("cannot release records, other consumers will claim them after MinIdle", "err", err)
 	}
 }
 

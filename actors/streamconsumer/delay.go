@@ -63,7 +63,7 @@ func (d *groupDelay) disagreement(group string) error {
 	if stored == nil || *stored == d.own() {
 		return nil
 	}
-	return fmt.Errorf("streamconsumer: this member of group %s has a delay of %s, but a member that started later has set %s; this one uses the longer delay; give all members the same delay, and start them again",
+	return fmt.Errorf("this consumer of group %s has a delay of %s, but a newer consumer set %s, so this consumer uses the longer delay; restart all consumers with the same delay",
 		group, d.own(), *stored)
 }
 
@@ -87,8 +87,8 @@ func (m *member) storeDelay() (changed bool, err error) {
 // admitDelay rejects a new consumer without a delay in a delayed group.
 func (m *member) admitDelay() error {
 	if delay := m.delay.effective(); m.cfg.Delay == 0 && delay > 0 && !m.delay.joined.Load() {
-		return invalidField("Delay", m.cfg.Delay, fmt.Sprintf("the group %s has a delay of %s, and this member would handle its records early", m.cfg.Group, delay),
-			"give it the same delay; docs/develop/consumers.md says how to end a delay")
+		return invalidField("Delay", m.cfg.Delay, fmt.Sprintf("group %s has a delay of %s, so this consumer would handle records too early", m.cfg.Group, delay),
+			"use the same delay, or see docs/develop/consumers.md to remove the group's delay")
 	}
 	m.delay.joined.Store(true)
 	return nil

@@ -90,7 +90,7 @@ func (m *member) storeFailures() {
 	lost, err := m.ports.log.NoteFailures(ctx, m.name(), changes)
 	m.notes.sent(err, time.Now())
 	if err != nil && ctx.Err() == nil {
-		m.cfg.Logger.Warn("the errors of failed records were not stored, so the pending list lacks them", "err", err)
+		m.cfg.Logger.Warn("cannot store handler errors for the pending list", "err", err)
 	}
 	if lost > 0 {
 		m.requests.markReleased()
@@ -103,6 +103,6 @@ func (m *member) pruneFailures(ctx context.Context) {
 		return
 	}
 	if err := m.ports.log.PruneFailures(ctx); err != nil {
-		m.cfg.Logger.Debug("the errors of finished records stay in redis until the next renewal", "err", err)
+		m.cfg.Logger.Debug("cannot remove handler errors of finished records", "err", err)
 	}
 }

@@ -68,7 +68,7 @@ func (m *member) limitError() error {
 		return nil
 	}
 	records, bytes := m.retries.size()
-	return fmt.Errorf("streamconsumer: group %s reads no new records while %d failed ones of %d bytes wait for another attempt (the limits are %d and %d bytes); correct the cause of the failures",
+	return fmt.Errorf("group %s has stopped reading: %d failed records (%d bytes) are waiting for a retry, and the limits are %d records and %d bytes; fix the cause of the failures",
 		m.cfg.Group, records, bytes, m.cfg.MaxWaiting, m.maxWaitingBytes())
 }
 
@@ -124,7 +124,7 @@ func (m *member) skipOrWait(g redislog.LaggingGroup) error {
 	}
 	missed := g.Filled.Less(g.Trimmed)
 	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
-		m.health.set(causeLagging, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, and check that Redis has free memory; if only another program has that archive, seek the group past them",
+		m.health.set(causeLagging, fmt.Errorf("group %s is waiting for archived records up to %s; run a process that writes or consumes %s with its archive and check that Redis has free memory, or seek the group past these records if evtlog cannot access that archive",
 			m.cfg.Group, g.Trimmed, m.cfg.Stream))
 		return nil
 	}
@@ -134,7 +134,7 @@ func (m *member) skipOrWait(g redislog.LaggingGroup) error {
 		m.count.lost.Add(1)
 		m.cfg.Observer.Emit(notice.Lost{
 			Stream: m.cfg.Stream, Group: m.cfg.Group, After: g.Filled, To: g.Trimmed,
-			Reason: "trimmed before the group had read it, and the stream has no archive",
+			Reason: "trimmed before the group read them, and the stream has no archive",
 		})
 	}
 	return err

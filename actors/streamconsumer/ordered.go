@@ -30,10 +30,10 @@ const (
 
 var (
 	// errStandby ends the loop of an ordered member while another one has the name.
-	errStandby = errors.New("another member of the ordered group works")
+	errStandby = errors.New("another consumer of the ordered group is active")
 	// errGroupOrdered ends the loop of a member without Ordered.
-	errGroupOrdered = invalidField("Ordered", false, "another member consumes this group with Ordered, and all members must agree",
-		"set Ordered here too, or stop the ordered members first")
+	errGroupOrdered = invalidField("Ordered", false, "another consumer of this group uses Ordered, and all consumers must agree",
+		"set Ordered, or stop the ordered consumers first")
 )
 
 // orderedMemberIsActive reports whether a process has the name of the ordered member.
@@ -181,10 +181,10 @@ func (m orderedScheduler) peekPage() error {
 func (m orderedScheduler) obstacle(e redislog.PeekedEntry) error {
 	switch {
 	case e.Member != orderedName:
-		return fmt.Errorf("streamconsumer: ordered group %s waits for record %s, which member %s has read without Ordered; stop that member, and its records are taken over after %s",
+		return fmt.Errorf("ordered group %s is waiting for record %s, which consumer %s read without Ordered; stop that consumer, so that its records can be claimed after %s",
 			m.cfg.Group, e.ID, e.Member, m.cfg.MinIdle)
 	case e.Missing && e.Source == evtlog.Live && m.claims.keepsTrimmed():
-		return fmt.Errorf("streamconsumer: ordered group %s waits for record %s, which another program has trimmed; run a process that writes %s with its archive",
+		return fmt.Errorf("ordered group %s is waiting for record %s, which another Redis client trimmed; run a process that writes %s with its archive",
 			m.cfg.Group, e.ID, m.cfg.Stream)
 	}
 	return nil
@@ -235,6 +235,6 @@ func (m orderedScheduler) blockedKeyError() error {
 	if !ok {
 		return nil
 	}
-	return fmt.Errorf("streamconsumer: ordered group %s reads no new records: key %q %s at record %s, and %d records wait behind it; correct the cause, dead-letter that record, or let the handler return evtlog.Dead",
+	return fmt.Errorf("ordered group %s has stopped reading: key %q %s at record %s, and %d records are waiting behind it; fix the cause, dead-letter that record, or return evtlog.Dead from the handler",
 		m.cfg.Group, b.key, b.problem, b.first, b.behind)
 }

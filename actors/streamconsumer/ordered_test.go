@@ -151,8 +151,8 @@ func TestMembersWithoutOrderedYield(t *testing.T) {
 	var j journal
 	m := w.start("", j.handle, ordered(1), forever) // the record may have had any number of attempts by now
 	<-m.ready
-	m.awaitProblem("member a has read without Ordered")
-	plain.awaitProblem("all members must agree")
+	m.awaitProblem("consumer a read without Ordered")
+	plain.awaitProblem("all consumers must agree")
 	late := w.start("b", before.handle)
 	<-late.ready
 	if !errors.Is(late.startErr, errGroupOrdered) {

@@ -97,7 +97,7 @@ func (m *member) finishRedrive(d *delivery) {
 	defer cancel()
 	m.redrives.markDue()
 	if err := m.ports.log.RemoveRedrive(ctx, d.redriveItem); err != nil {
-		m.cfg.Logger.Warn("a retried dead letter was not acknowledged; it will be delivered again", "record", d.record.ID, "err", err)
+		m.cfg.Logger.Warn("cannot acknowledge retried dead letter, it will be redelivered", "record", d.record.ID, "err", err)
 		return
 	}
 	m.count.acked.Add(1)

@@ -164,12 +164,12 @@ func (m *member) reportSuspects(l load) {
 		if !ok {
 			return
 		}
-		m.cfg.Logger.Warn("unacknowledged records may have crashed a process; fewer run at a time until their handlers have returned",
+		m.cfg.Logger.Warn("records may have crashed a process, reducing concurrency",
 			"first", id, "deliveries", deliveries)
-		m.health.set(causeSuspects, fmt.Errorf("streamconsumer: group %s runs fewer records at a time, because some may have crashed a process: the first is %s, with %d deliveries and no acknowledgement; this ends by itself, but if the process keeps crashing, check the handler",
+		m.health.set(causeSuspects, fmt.Errorf("group %s has temporarily reduced its concurrency, because records may have crashed a process (the first is %s, with %d deliveries and no acknowledgement); check the handler if the process keeps crashing",
 			m.cfg.Group, id, deliveries))
 	case !l.hasSuspects && reported && !m.scan.due() && !m.paused():
-		m.cfg.Logger.Info("the handlers of all suspected records have returned")
+		m.cfg.Logger.Info("suspected records handled, restoring concurrency")
 		m.workers.forgetSuspects()
 		m.health.set(causeSuspects, nil)
 	}

@@ -169,6 +169,6 @@ func (p *workers) unarchivedError(group string, now time.Time) error {
 	if len(q.waiting) == 0 || now.Sub(q.since) < reportUnarchivedAfter {
 		return nil
 	}
-	return errors.Join(fmt.Errorf("streamconsumer: group %s waits until the archive has record %s, because redis could still lose it; check the stream's archiver and the free space of its disk",
+	return errors.Join(fmt.Errorf("group %s is waiting for record %s to be archived, because Redis could still lose it; check the archive and the free space on its disk",
 		group, q.waiting[0].record.ID), q.err)
 }

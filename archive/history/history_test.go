@@ -422,9 +422,9 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 	check(other.Upload(s.ctx, stream))
 	empty := must(New(s.local, Config{Bucket: t.TempDir()}))
 	for text, a := range map[string]archive.Archive{
-		"the archive has none now": s.local,
-		"does not have them":       empty,
-		"another archive's":        must(New(s.local, Config{Bucket: other.cfg.Bucket})),
+		"no bucket is configured": s.local,
+		"does not contain them":   empty,
+		"another archive's":       must(New(s.local, Config{Bucket: other.cfg.Bucket})),
 	} {
 		_, err := s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a})
 		if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), text) {

@@ -310,7 +310,7 @@ func TestDeleteReachesEveryTier(t *testing.T) {
 	s.fillAllTiers()
 	s.consume("mail", "k3")
 	check(s.orders.Close(s.ctx))
-	for text, a := range map[string]archive.Archive{"an archive that was not given": nil, "a bucket that was not given": s.local} {
+	for text, a := range map[string]archive.Archive{"an archive that this process does not use": nil, "no bucket is configured": s.local} {
 		s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
 	}
 	s.redis.Do("SET", redislog.LeaseKey(s.orders.Name(), "archive"), "another process")
@@ -354,7 +354,7 @@ func TestDeleteRejectsTheWrongBucket(t *testing.T) {
 func TestDeleteKeepsRedisKeyOfAnotherType(t *testing.T) {
 	s := newSystem(t)
 	s.redis.Do("HSET", "users", "ada", "1")
-	s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "users", ReadOnly: true})).Delete(s.ctx), "another type")
+	s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "users", ReadOnly: true})).Delete(s.ctx), "WRONGTYPE")
 	if keys := s.redis.List("KEYS", "*users*"); !slices.Equal(keys, []string{"users"}) {
 		t.Fatalf("Redis has %q", keys)
 	}

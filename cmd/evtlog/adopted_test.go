@@ -212,10 +212,10 @@ func TestMissedRecordsAreReportedUntilSeek(t *testing.T) {
 		t.Fatalf("%+v, %v; want that the note includes the pending records", plan, err)
 	}
 	wait.For(t, "records in the catch-up stream", func() bool { return w.Do("XLEN", w.name.CatchUpStream("g")) == ":15" })
-	w.wantOutput("doctor q/s", exitOK, "no member reads its catch-up stream", true)
-	w.wantOutput("group info q/s g", exitOK, "no member reads its catch-up stream", true)
+	w.wantOutput("doctor q/s", exitOK, "no consumer reads its catch-up stream", true)
+	w.wantOutput("group info q/s g", exitOK, "no consumer reads its catch-up stream", true)
 	w.wantOutput("group pause q/s g", exitOK, "", true)
-	w.wantOutput("doctor q/s", exitOK, "no member reads its catch-up stream", false)
+	w.wantOutput("doctor q/s", exitOK, "no consumer reads its catch-up stream", false)
 }
 
 func TestDoctorFindsRecordsThatAWorkerDeletesUnarchived(t *testing.T) {

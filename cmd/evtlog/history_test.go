@@ -178,7 +178,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	o.run("restore --yes --from "+backup, true, "up to "+ids[39])
 	o.run("restore --yes --from "+backup, true, " 30 ")
 	write(30)
-	older := o.run("replay cm/feed -o id", false, fmt.Sprintf("above %s up to %s are missing", ids[19], ids[39]))
+	older := o.run("replay cm/feed -o id", false, fmt.Sprintf("after %s up to %s are missing", ids[19], ids[39]))
 	newer := o.run("replay cm/feed -o id --from "+ids[40], true, "")
 	if !slices.Equal(older, ids[:20]) || !slices.Equal(newer, ids[40:]) {
 		t.Fatalf("%d records before the gap, %d after it", len(older), len(newer))

@@ -45,7 +45,7 @@ func TestStreamTrim(t *testing.T) {
 		{"q/plain --keep-last 0 --no-archive --yes", exitUsage, "above 0"},
 		{"q/plain --keep-last 1 --keep-for 1h --no-archive --yes", exitUsage, "one of"},
 		{"q/plain --keep-last 1 --no-archive --yes --archive " + path, exitUsage, "no effect"},
-		{"q/plain --keep-last 1 --yes --archive " + path, exitFailed, "no record of it"},
+		{"q/plain --keep-last 1 --yes --archive " + path, exitFailed, "no records of the stream"},
 		{"q/misspelt --keep-last 1 --no-archive --yes", exitNotFound, "q/misspelt"},
 		{"q/plain --keep-last 1 --no-archive --dry-run", exitOK, " 5 records"},
 		{"q/plain --keep-for 1d --no-archive --dry-run", exitOK, " 3 records"},

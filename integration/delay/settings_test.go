@@ -26,7 +26,7 @@ func expectRejected(t *testing.T, p *process, delay time.Duration, text string) 
 func awaitDisagreement(p *process, delay time.Duration) {
 	wait.For(p.t, "a degraded consumer", func() bool {
 		for _, c := range p.rt.Health().Components {
-			if c.State == notice.Degraded && c.Err != nil && strings.Contains(c.Err.Error(), "has set "+delay.String()) {
+			if c.State == notice.Degraded && c.Err != nil && strings.Contains(c.Err.Error(), "a newer consumer set "+delay.String()) {
 				return true
 			}
 		}
@@ -76,7 +76,7 @@ func TestNewReleaseChangesTheDelay(t *testing.T) {
 	old.rt.Consumers()[0].Restart() // a supervised restart must not store the old delay again
 	wait.For(t, "the restart", func() bool {
 		for _, c := range old.rt.Health().Components {
-			if c.Restarts > 0 && c.Err != nil && strings.Contains(c.Err.Error(), "has set") {
+			if c.Restarts > 0 && c.Err != nil && strings.Contains(c.Err.Error(), "a newer consumer set") {
 				return true
 			}
 		}
@@ -105,8 +105,8 @@ func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
 	p := w.start(evtlog.Keep{})
 	waiting := w.add(time.Hour, 5)
 	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
-	expectRejected(t, p, 0, "would handle its records early")
-	expectRejected(t, w.open(runtime.StreamConfig{ReadOnly: true}), 0, "would handle its records early")
+	expectRejected(t, p, 0, "would handle records too early")
+	expectRejected(t, w.open(runtime.StreamConfig{ReadOnly: true}), 0, "would handle records too early")
 	p.expectWaiting(5, day)
 
 	h := w.handler(0)

@@ -85,7 +85,7 @@ func TestEraseTrimAndDeleteRejectTheArchiveOfAnotherSystem(t *testing.T) {
 			_, eraseErr := s.Erase(ctx, "a")
 			_, trimErr := s.Trim(ctx, evtlog.KeepLast(1))
 			for call, err := range map[string]error{"Erase": eraseErr, "Trim": trimErr, "Delete": s.Delete(ctx)} {
-				if err == nil || !strings.Contains(err.Error(), "another system") {
+				if err == nil || !strings.Contains(err.Error(), "another deployment") {
 					t.Errorf("%s returns %v", call, err)
 				}
 			}

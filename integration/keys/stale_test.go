@@ -580,7 +580,7 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 	key, last, overtake := coldKey(t, store)
 	store.during = func(archive.Range) { overtake() }
 	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
-	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "keep them there for longer") {
+	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "raise the retention") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -209,7 +209,7 @@ func TestActionsRejectWhatIsNotPending(t *testing.T) {
 		t.Errorf("the list has %d records", len(list))
 	}
 	for _, err := range actions(w.group, done) {
-		if err == nil || !strings.Contains(err.Error(), "only other programs") {
+		if err == nil || !strings.Contains(err.Error(), "only other Redis clients") {
 			t.Errorf("in a group of another program: %v", err)
 		}
 	}

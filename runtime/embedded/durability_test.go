@@ -71,7 +71,7 @@ func TestStopReportsRecordsThatItCannotArchive(t *testing.T) {
 	rt, s := startWithBatch(t, t.TempDir(), config(t, ""), fullArchive{evtlogtest.NewArchive()})
 	add(t, s)
 	err := rt.Stop(wait.Context(t))
-	if !errors.Is(err, evtlog.ErrNoSpace) || !strings.Contains(err.Error(), "are lost") {
+	if !errors.Is(err, evtlog.ErrNoSpace) || !strings.Contains(err.Error(), "will be lost") {
 		t.Errorf("Stop returned %v", err)
 	}
 }
@@ -81,7 +81,7 @@ func TestBatchDurabilityLogsAWarning(t *testing.T) {
 	var out strings.Builder
 	rt, _ := startWithBatch(t, t.TempDir(), runtime.Config{Logger: slog.New(slog.NewTextHandler(&out, nil))}, nil)
 	check(t, rt.Stop(wait.Context(t)))
-	if !strings.Contains(out.String(), "a crash loses acknowledged records") {
+	if !strings.Contains(out.String(), "can lose acknowledged records") {
 		t.Errorf("the log contains:\n%s", &out)
 	}
 }

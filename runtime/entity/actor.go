@@ -30,7 +30,7 @@ var (
 	// errGoexit is the result of a turn in which application code called runtime.Goexit, as t.Fatal
 	// does.
 	errGoexit     error = &supervise.PanicError{Value: "runtime.Goexit in decide, Apply or Clone"}
-	errNoProgress       = fmt.Errorf("%w: Redis names a last record of the key that reads do not return; run evtlog doctor", evtlog.ErrUnreachable)
+	errNoProgress       = fmt.Errorf("%w: the key's last record is indexed in Redis but cannot be read; run evtlog doctor", evtlog.ErrUnreachable)
 )
 
 // entity is the actor for one key. It receives the key's queue as a message whenever calls are
@@ -84,7 +84,7 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 
 func (e *entity[S, E]) reportPanic(key string, err error) {
 	e.panicErr = err
-	e.log.Logger().Error("entity panicked, and restarts", "stream", e.log.Name(), "key", key, "error", err, supervise.StackAttr(err))
+	e.log.Logger().Error("entity panicked, restarting", "stream", e.log.Name(), "key", key, "error", err, supervise.StackAttr(err))
 }
 
 // serve runs the turn's commands and appends their events, retrying after conflicts. The returned

@@ -131,7 +131,7 @@ func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, 
 		bytes += evtlog.Size(fields)
 	}
 	if !fitsInAppend(len(events), bytes) {
-		return nil, 0, fmt.Errorf("%w: %d events of %d bytes; a command has up to %d events of %d bytes together, so split it",
+		return nil, 0, fmt.Errorf("%w: the command returned %d events of %d bytes in total, but the limits are %d events and %d bytes; split the command",
 			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, evtlog.MaxRecordBytes)
 	}
 	return encoded, bytes, nil

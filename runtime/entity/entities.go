@@ -56,10 +56,10 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 		Children: actor.NewRestartingStrategy(), Depth: es.queues.depth,
 	}, es.queues.stats)
 	if errors.Is(err, supervise.ErrNameInUse) {
-		return nil, fmt.Errorf("entity: start: the entities of %s run in this runtime; share the result of the first Start", stream.Name())
+		return nil, fmt.Errorf("the entities of %s are already running in this runtime; share the result of the first Start", stream.Name())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("entity: start the entities of %s: %w", stream.Name(), err)
+		return nil, fmt.Errorf("cannot start the entities of %s: %w", stream.Name(), err)
 	}
 	es.router = router
 	return es, nil
@@ -128,8 +128,8 @@ func (es *Entities[S, E]) State(ctx context.Context, key string) (S, evtlog.ID, 
 }
 
 var (
-	errNoDecide    = errors.New("decide is nil; call State to read the state")
-	errNoRequestID = errors.New("the request id is empty; give one, or call Do")
+	errNoDecide    = errors.New("decide must not be nil; call State to read the state")
+	errNoRequestID = errors.New("the request ID must not be empty; pass an ID, or call Do")
 )
 
 // call queues c, and waits for its result.
@@ -192,7 +192,7 @@ func (es *Entities[S, E]) failure(key string, cause error) error {
 	if uncertain, ok := errors.AsType[*evtlog.UncertainError](cause); ok { // the uncertainty concerns another call's events
 		cause = uncertain.Err
 	}
-	return fmt.Errorf("entity: the call for the key %q of %s has written nothing: %w", key, es.log.Name(), cause)
+	return fmt.Errorf("call to entity %q of %s failed, nothing was written: %w", key, es.log.Name(), cause)
 }
 
 const (
@@ -237,17 +237,17 @@ type Config[S, E any] struct {
 func (c Config[S, E]) check(state shape) error {
 	switch {
 	case c.Apply == nil:
-		return &evtlog.ConfigError{Field: "Apply", Reason: "it is nil", Hint: "give the function that changes a state by an event"}
+		return &evtlog.ConfigError{Field: "Apply", Reason: "must not be nil", Hint: "set it to the function that applies an event to the state"}
 	case c.Types == nil && reflect.TypeFor[E]().Kind() == reflect.Interface:
-		return &evtlog.ConfigError{Field: "Types", Reason: "it is nil, and the events are an interface", Hint: "name each type of event"}
+		return &evtlog.ConfigError{Field: "Types", Reason: "required when the event type is an interface", Hint: "register each event type"}
 	case c.Clone == nil && state.sharedField != "":
-		return &evtlog.ConfigError{Field: "Clone", Reason: "it is nil, and copies of the state would share " + state.sharedField, Hint: "give a function that copies that too"}
+		return &evtlog.ConfigError{Field: "Clone", Reason: "required because copies of the state would share " + state.sharedField, Hint: "set it to a function that makes a deep copy"}
 	case c.Snapshot != "" && state.lostField != "":
 		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
 	case c.Idle < 0:
-		return &evtlog.ConfigError{Field: "Idle", Value: c.Idle.String(), Reason: "it must not be negative"}
+		return &evtlog.ConfigError{Field: "Idle", Value: c.Idle.String(), Reason: "must not be negative"}
 	case c.MaxActive < 0:
-		return &evtlog.ConfigError{Field: "MaxActive", Value: fmt.Sprint(c.MaxActive), Reason: "it must not be negative"}
+		return &evtlog.ConfigError{Field: "MaxActive", Value: fmt.Sprint(c.MaxActive), Reason: "must not be negative"}
 	case c.Types != nil:
 		return c.Types.Check()
 	}

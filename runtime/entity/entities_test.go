@@ -407,19 +407,19 @@ func TestBadInputIsRejected(t *testing.T) {
 	type hidden struct{ Inner [1]struct{ secret int } }
 	type open struct{ Value any }
 	for want, err := range map[string]error{
-		"Apply rejected":           second(entity.Start(t.Context(), p.stream, config{})),
-		"events are an interface":  second(entity.Start(t.Context(), p.stream, config{Apply: (*account).apply})),
-		"it has no type":           startError(p.stream, entity.Config[int, int]{Types: evtlog.Types[int]{}}),
-		"share struct { M map":     startError(p.stream, entity.Config[struct{ M map[int]int }, int]{}),
-		"hidden.Inner.secret":      startError(p.stream, entity.Config[hidden, int]{Snapshot: "1"}),
-		"lose entity_test.open.Va": startError(p.stream, entity.Config[open, int]{Snapshot: "1", Clone: func(o open) open { return o }}),
-		"Idle":                     startError(p.stream, entity.Config[int, int]{Idle: -1}),
-		"MaxActive":                startError(p.stream, entity.Config[int, int]{MaxActive: -1}),
-		"result of the first":      startError(p.stream, entity.Config[time.Time, int]{Snapshot: "1"}),
-		"read-only":                startError(readOnly, entity.Config[int, int]{}),
-		"is no key":                p.stateError(""),
-		"decide is nil":            second(p.Do(t.Context(), "ada", nil)),
-		"request id is empty":      noRequest,
+		"Apply rejected":               second(entity.Start(t.Context(), p.stream, config{})),
+		"event type is an interface":   second(entity.Start(t.Context(), p.stream, config{Apply: (*account).apply})),
+		"Types: must not be empty":     startError(p.stream, entity.Config[int, int]{Types: evtlog.Types[int]{}}),
+		"share struct { M map":         startError(p.stream, entity.Config[struct{ M map[int]int }, int]{}),
+		"hidden.Inner.secret":          startError(p.stream, entity.Config[hidden, int]{Snapshot: "1"}),
+		"lose entity_test.open.Va":     startError(p.stream, entity.Config[open, int]{Snapshot: "1", Clone: func(o open) open { return o }}),
+		"Idle":                         startError(p.stream, entity.Config[int, int]{Idle: -1}),
+		"MaxActive":                    startError(p.stream, entity.Config[int, int]{MaxActive: -1}),
+		"result of the first":          startError(p.stream, entity.Config[time.Time, int]{Snapshot: "1"}),
+		"read-only":                    startError(readOnly, entity.Config[int, int]{}),
+		"1 to 256 bytes long":          p.stateError(""),
+		"decide must not be nil":       second(p.Do(t.Context(), "ada", nil)),
+		"request ID must not be empty": noRequest,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want %q", err, want)

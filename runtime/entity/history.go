@@ -16,7 +16,7 @@ import (
 const seqField = "seq"
 
 // errLastRecordMissing means that the last record applied to a state is no longer in the log.
-var errLastRecordMissing = errors.New("the last record of the state has left the log")
+var errLastRecordMissing = errors.New("the last record applied to the state is no longer in the log")
 
 // version is a key's state after count events. first and last are the IDs of the oldest and the
 // newest of those events.
@@ -219,9 +219,9 @@ func (r *replay[S, E]) checkSequence(record evtlog.Record) error {
 	isNew := err == nil && seq > r.count
 	switch {
 	case !isNew:
-		return fmt.Errorf("%w: record %s has the %s %.40q, but is event %d of its key; its writer did not see an earlier one, so use another key, or erase this one if the stream has a bucket", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
+		return fmt.Errorf("%w: record %s has %s %.40q but is event %d of its key, so its writer missed an earlier event; use another key, or erase this key if the stream has a bucket", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
 	case seq > r.count+1:
-		return fmt.Errorf("%w: record %s is event %d of its key, but the log has only %d before it; the others have expired, or were trimmed or erased, so use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, record.ID, seq, r.count)
+		return fmt.Errorf("%w: record %s is event %d of its key, but the log contains only %d before it (the others expired, or were trimmed or erased); use another key, or erase this key if the stream has a bucket", evtlog.ErrGap, record.ID, seq, r.count)
 	}
 	r.gap, r.unverifiedID = nil, evtlog.ID{}
 	return nil
@@ -234,7 +234,7 @@ func (r *replay[S, E]) checkComplete() error {
 		return errLastRecordMissing
 	}
 	if !r.unverifiedID.IsZero() {
-		return fmt.Errorf("%w: record %s has no field %q, so the key may have had records among those up to %s, which have left the log; use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, r.unverifiedID, seqField, r.gap.To)
+		return fmt.Errorf("%w: record %s has no field %q, so earlier events of the key may have been removed with the records up to %s; use another key, or erase this key if the stream has a bucket", evtlog.ErrGap, r.unverifiedID, seqField, r.gap.To)
 	}
 	return nil
 }

@@ -138,7 +138,7 @@ func (qs *queues[S, E]) add(key string, c *call[S, E]) (q *queue[S, E], next not
 	case q == nil:
 		q, next, err = qs.activate(key)
 	case len(q.waiting) >= maxWaitingCalls:
-		err = fmt.Errorf("%w: %d calls wait for the key; slow down, and call again", evtlog.ErrOverloaded, len(q.waiting))
+		err = fmt.Errorf("%w: %d calls are already waiting for this key; slow down and try again", evtlog.ErrOverloaded, len(q.waiting))
 	case !q.busy:
 		qs.idle.Remove(q.idle)
 		q.busy, q.idle = true, nil
@@ -162,7 +162,7 @@ func (qs *queues[S, E]) activate(key string) (*queue[S, E], notification, error)
 	next := notification{spawn: true}
 	if len(qs.byKey) >= qs.maxActive {
 		if qs.idle.Len() == 0 {
-			return nil, next, fmt.Errorf("%w: all %d entities have calls; slow down, or raise MaxActive", evtlog.ErrOverloaded, len(qs.byKey))
+			return nil, next, fmt.Errorf("%w: all %d active entities are busy; slow down, or raise MaxActive", evtlog.ErrOverloaded, len(qs.byKey))
 		}
 		next.evicted = qs.evictOldest()
 	}

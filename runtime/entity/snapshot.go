@@ -28,8 +28,8 @@ const (
 )
 
 var (
-	errStateChanged    = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with one name")
-	errStateHasAliases = errors.New("two pointers, slices or maps of the state lead to one part, and JSON would make two of it; keep an index or a name instead")
+	errStateChanged    = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with the same name")
+	errStateHasAliases = errors.New("two pointers, slices or maps in the state share data that JSON would duplicate; store an index or a name instead")
 )
 
 // snapshot is the stored form of a version. docs/contributing/formats/wire.md describes it.
@@ -77,7 +77,7 @@ func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	}
 	data := record[0]
 	if len(data.Value) > maxSnapshotBytes {
-		return "", fmt.Errorf("it has %d bytes, and the limit is %d; keep less in the state", len(data.Value), maxSnapshotBytes)
+		return "", fmt.Errorf("snapshot of %d bytes exceeds the limit of %d bytes; make the state smaller", len(data.Value), maxSnapshotBytes)
 	}
 	decoded, ok := decodeSnapshot[S]([]byte(data.Value), name)
 	if !ok || !reflect.DeepEqual(decoded.state, v.state) {
@@ -100,7 +100,7 @@ func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		h.log.Logger().Warn("entity has stored no snapshot", "stream", h.log.Name(), "key", h.key, "error", err)
+		h.log.Logger().Warn("cannot store entity snapshot", "stream", h.log.Name(), "key", h.key, "error", err)
 	}
 	h.snapshotAt = h.count
 }

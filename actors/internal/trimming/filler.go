@@ -185,7 +185,7 @@ func (f *Filler) advanceGroup(ctx context.Context, g redislog.LaggingGroup) (adv
 	records, err = f.readChunk(ctx, g.Filled, archived, maxBytes)
 	var lost []notice.Lost
 	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
-		lost = append(lost, notice.Lost{Stream: f.Stream, Group: g.Group, After: gap.After, To: gap.To, Reason: "the archive has deleted or lost them before the group had read them"})
+		lost = append(lost, notice.Lost{Stream: f.Stream, Group: g.Group, After: gap.After, To: gap.To, Reason: "deleted or lost from the archive before the group read them"})
 		records, err = f.readChunk(ctx, gap.To, archived, maxBytes)
 	}
 	if err != nil {
@@ -202,7 +202,7 @@ func (f *Filler) advanceGroup(ctx context.Context, g redislog.LaggingGroup) (adv
 	if len(records) == 0 && archived.Less(catchUpEnd) {
 		lost = append(lost, notice.Lost{
 			Stream: f.Stream, Group: g.Group, After: archived, To: catchUpEnd,
-			Reason: "trimmed by the retention policy before the group had read it, and no archive has it",
+			Reason: "trimmed by the retention policy before the group read them, and not archived",
 		})
 	}
 	if advanced {

@@ -27,7 +27,7 @@ func (p Position) String() string { return fmt.Sprintf(positionFormat, p.Epoch, 
 // ParsePosition is the inverse of [Position.String].
 func ParsePosition(text string) (p Position, err error) {
 	if _, err := fmt.Sscanf(text, positionFormat, &p.Epoch, &p.Seq, &p.Part); err != nil {
-		return p, fmt.Errorf("%.40q is not the position of a producer: %w", text, err)
+		return p, fmt.Errorf("invalid producer position %.40q: %w", text, err)
 	}
 	return p, nil
 }

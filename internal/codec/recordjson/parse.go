@@ -86,7 +86,7 @@ const MaxBatch = 200_000
 
 // ErrLongBatch is returned when the input of ParseEvents, ParseRecords or ParseLines contains more
 // than [MaxBatch] records.
-var ErrLongBatch = fmt.Errorf("the batch has more than %d records; send it in parts", MaxBatch)
+var ErrLongBatch = fmt.Errorf("batch contains more than %d records; split it into smaller batches", MaxBatch)
 
 // parse calls read to scan text, and checks that the whole text is valid JSON. For invalid JSON or
 // UTF-8, line is the 1-based line number of the error; otherwise it is 0.
@@ -186,12 +186,12 @@ func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id s
 		case "fields_base64":
 			rest, err = appendBinary(rest, s, maxFields)
 		default:
-			err = errors.New("it is unknown")
+			err = errors.New("unknown name")
 		}
 		return err
 	})
 	if err != nil {
-		return nil, "", fmt.Errorf(`not a record: %w; write {"key":"text","data":EVENT,"fields":{"name":"text"}} or a part of that`, err)
+		return nil, "", fmt.Errorf(`invalid record: %w; use the form {"key":"text","data":EVENT,"fields":{"name":"text"}}, omitting the parts that you do not need`, err)
 	}
 	return slices.Concat(key, data, rest), id, nil
 }
@@ -245,7 +245,7 @@ func eachMember(s *jsonscan.Scanner, visit func(name string) error) error {
 			return err
 		}
 		if err := visit(name); err != nil {
-			return fmt.Errorf("member %.40q: %w", name, err)
+			return fmt.Errorf("property %.40q: %w", name, err)
 		}
 	}
 	return nil
@@ -264,7 +264,7 @@ func appendText(fields []evtlog.Field, name, value string, maxFields int) ([]evt
 // during parsing, because a short field occupies several times more memory than its JSON text.
 func appendField(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
 	if len(fields) == maxFields {
-		return nil, fmt.Errorf("a record has at most %d fields", maxFields)
+		return nil, fmt.Errorf("a record can have at most %d fields", maxFields)
 	}
 	return append(fields, evtlog.F(name, value)), nil
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Help lists the formats that [Window] accepts, for use in help texts and errors.
-const Help = "an id, 2026-01-02 15:04, 2026-01-02T15:04:05Z, a date, now, today, yesterday, or how long ago: 90s, 5m, 2h, 7d"
+const Help = "an ID, a date, a time (2026-01-02 15:04 or 2026-01-02T15:04:05Z), now, today, yesterday, or an age (90s, 5m, 2h, 7d)"
 
 // Layout is the format of times in printed tables. [Parse] accepts it.
 const Layout = "2006-01-02 15:04:05.000"
@@ -40,7 +40,7 @@ func ParseDuration(s string) (time.Duration, error) {
 	})
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a duration: give one such as 90s, 5m, 2h or 7d", s)
+		return 0, fmt.Errorf("invalid duration %q; use a value such as 90s, 5m, 2h or 7d", s)
 	}
 	return d, nil
 }
@@ -74,7 +74,7 @@ func Position(s string, now time.Time) (evtid.ID, error) {
 	}
 	t, err := Parse(s, now)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("%q is no position: give oldest, end, %s", s, Help)
+		return evtid.ID{}, fmt.Errorf("invalid position %q; use oldest, end, %s", s, Help)
 	}
 	return evtid.Before(t)
 }
@@ -107,7 +107,7 @@ func Parse(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is not a time: give %s", s, Help)
+	return time.Time{}, fmt.Errorf("invalid time %q; use %s", s, Help)
 }
 
 // Window parses the inclusive bounds of a window, each of which is an ID or a time. An empty string
@@ -118,7 +118,7 @@ func Window(from, to string, now time.Time) (w evtlog.Window, err error) {
 	} else if from != "" {
 		t, err := Parse(from, now)
 		if err != nil {
-			return w, fmt.Errorf("from %w", err)
+			return w, fmt.Errorf("from: %w", err)
 		}
 		since, err := evtlog.Since(t)
 		if err != nil {
@@ -131,7 +131,7 @@ func Window(from, to string, now time.Time) (w evtlog.Window, err error) {
 	} else if to != "" {
 		t, err := Parse(to, now)
 		if err != nil {
-			return w, fmt.Errorf("to %w", err)
+			return w, fmt.Errorf("to: %w", err)
 		}
 		until, err := evtlog.Between(time.UnixMilli(0), t)
 		if err != nil {

@@ -142,7 +142,7 @@ func DecodeAnnouncement(payload []byte) (evtlog.Announcement, error) {
 	a, err := announcementFromFields(parseFlatObject(string(payload)))
 	if err != nil {
 		name := scanEvent(payload)
-		return evtlog.Announcement{Event: name}, fmt.Errorf("evtlog: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
+		return evtlog.Announcement{Event: name}, fmt.Errorf("invalid announcement for event %.64q: %w; fix the program that published it", name, err)
 	}
 	return a, nil
 }
@@ -169,7 +169,7 @@ func announcementFromFields(rest []evtlog.Field) (a evtlog.Announcement, err err
 	var ok bool
 	a.Event, ok = take("event")
 	if !ok {
-		return a, errors.New("it must be a flat JSON object of strings, with a member event")
+		return a, errors.New("must be a flat JSON object of strings with an event property")
 	}
 	a.Job, _ = take("job")
 	text, _ := evtlog.Record{Fields: rest}.Get(AnnouncementIDField)
@@ -178,7 +178,7 @@ func announcementFromFields(rest []evtlog.Field) (a evtlog.Announcement, err err
 		take(AnnouncementIDField)
 		prev, _ := take(AnnouncementPrevField)
 		if err := a.Prev.UnmarshalText([]byte(prev)); err != nil {
-			return a, fmt.Errorf("member prev: %w", err)
+			return a, fmt.Errorf("property prev: %w", err)
 		}
 	}
 	if len(rest) > 0 {

@@ -79,8 +79,8 @@ func (s Stream) checkSameLog(ctx context.Context) error {
 }
 
 func wrongArchiveError(watermark, id evtid.ID) error {
-	return fmt.Errorf("the archive ends at %s but lacks %s, which Redis has, so it may be that of another system; "+
-		"give the archive of the stream's writer, or if this is the one, let the writer archive a record first", watermark, id)
+	return fmt.Errorf("the archive ends at %s but lacks %s, which is in Redis, so the archive may belong to another deployment; "+
+		"use the same archive as the stream's writer, or, if you already do, wait until the writer has archived another record", watermark, id)
 }
 
 // unmatchedSample samples the newest records in Redis at or below each of the two watermarks. It
@@ -210,7 +210,7 @@ func checkBucket(ctx context.Context, a archive.Archive, stream evtlog.StreamNam
 	b, ok := a.(tier.BucketArchive)
 	if !ok {
 		return &evtlog.UnreachableError{Stream: stream, After: f.Deleted, To: needed,
-			Reason: "they were moved to a bucket, and the archive has none now; give it that bucket, as archive.bucket or with history.New"}
+			Reason: "they were moved to a bucket, but no bucket is configured; set archive.bucket, or use history.New"}
 	}
 	if strings.Contains(b.Location(), "://") { // a local directory needs no timeout
 		ctx = limited
@@ -223,7 +223,7 @@ func checkBucket(ctx context.Context, a archive.Archive, stream evtlog.StreamNam
 		return nil
 	}
 	return &evtlog.UnreachableError{Stream: stream, After: evtid.Later(f.Deleted, last), To: needed,
-		Reason: fmt.Sprintf("they were moved to a bucket, and %s does not have them; give the right bucket, or fill this one with evtlog restore", b.Location())}
+		Reason: fmt.Sprintf("they were moved to a bucket, but %s does not contain them; configure the correct bucket, or fill this bucket with evtlog restore", b.Location())}
 }
 
 // newestInBucket returns the newest ID that is stored only in the bucket, or the zero ID.

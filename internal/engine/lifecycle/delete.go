@@ -29,7 +29,7 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 		return err
 	}
 	if !held {
-		return errors.New("another process is archiving it; stop the programs that have it open, and delete it again")
+		return errors.New("another process is archiving the stream; stop every process that has the stream open, and try again")
 	}
 	for _, s := range all {
 		if err := s.checkBucket(ctx); err != nil {
@@ -62,7 +62,7 @@ func (s Stream) checkTiers(ctx context.Context) error {
 		return err
 	}
 	if f.NeedsBucket() {
-		return fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
+		return fmt.Errorf("some records of %s are in a bucket, but no bucket is configured; specify the bucket", s.name())
 	}
 	return nil
 }

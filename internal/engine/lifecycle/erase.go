@@ -37,7 +37,7 @@ func (e *UnarchivableError) Error() string {
 func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
 	b, ok := s.Archive.(tier.BucketArchive)
 	if !ok {
-		return 0, errors.New("it needs an archive with a bucket, which may be a directory; see docs/operate/history.md")
+		return 0, errors.New("erasure requires an archive with a bucket; configure a bucket, which can be a local directory (see docs/operate/history.md)")
 	}
 	wanted := map[string]bool{}
 	for _, key := range keys {
@@ -139,7 +139,7 @@ func (s Stream) eraseFromRedis(ctx context.Context, matches func(evtlog.Record) 
 			return nil, err
 		}
 		if len(left) > 0 && !ids[len(ids)-1].Less(left[0]) {
-			return nil, fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left[0])
+			return nil, fmt.Errorf("record %s cannot be trimmed from Redis yet; run evtlog doctor, and erase again", left[0])
 		}
 	}
 	return unarchivable, s.Redis.DropIndex(ctx) // the index still contains the erased keys

@@ -113,7 +113,7 @@ func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
 	for _, s := range append([]Stream{k.stream}, dead...) {
 		failure := errors.Join(s.Expire(ctx, k.expire), s.upload(ctx))
 		if failure != nil && err == nil {
-			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
+			err = fmt.Errorf("the archive of %s will keep growing: %w", s.name(), failure)
 		}
 	}
 	if err != nil {
@@ -248,7 +248,7 @@ func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 		span := c.Span()
 		s.Observer.Emit(notice.Lost{
 			Stream: s.name(), Group: c.Group, After: span.After, To: span.To, Uncertain: true,
-			Reason: fmt.Sprintf("%d of them expired before the group had finished them", len(c.Records)),
+			Reason: fmt.Sprintf("%d of these records expired before the group finished them", len(c.Records)),
 		})
 		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
 			return err
@@ -262,7 +262,7 @@ func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 func (s Stream) reportExpiredBeforeFirst(group string, after, to evtid.ID) {
 	s.Observer.Emit(notice.Lost{
 		Stream: s.name(), Group: group, After: after, To: to, Uncertain: true,
-		Reason: "they expired before the group had read its first record",
+		Reason: "expired before the group read its first record",
 	})
 }
 
@@ -282,16 +282,16 @@ func (l Lifetime) CheckDelay(delay time.Duration) error {
 	case delay <= 0:
 		return nil
 	case l.Expire > 0 && l.Expire <= delay:
-		reason = fmt.Sprintf("the records of %s expire after %s, before they are handled", l.Stream, l.Expire)
+		reason = fmt.Sprintf("records of %s expire after %s, before they would be delivered", l.Stream, l.Expire)
 		hint = "raise Expire well above the delay"
 	case l.Archived:
 		return nil
 	case keep.For > 0 && keep.For <= delay:
-		reason = fmt.Sprintf("%s has no archive, and its records are trimmed after %s, before they are handled", l.Stream, keep.For)
-		hint = "give it an archive, or raise its retention well above the delay"
+		reason = fmt.Sprintf("%s has no archive, and its records are trimmed after %s, before they would be delivered", l.Stream, keep.For)
+		hint = "add an archive, or raise the retention well above the delay"
 	case keep.Last > 0:
-		reason = fmt.Sprintf("%s has no archive and keeps %d records, so a burst would trim records that wait", l.Stream, keep.Last)
-		hint = "give it an archive, or a retention by age well above the delay"
+		reason = fmt.Sprintf("%s has no archive and keeps only %d records, so a burst could trim records before they are delivered", l.Stream, keep.Last)
+		hint = "add an archive, or use a time-based retention well above the delay"
 	default:
 		return nil
 	}

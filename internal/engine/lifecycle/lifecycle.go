@@ -66,7 +66,7 @@ func (s Stream) verifiedWatermark(ctx context.Context) (evtid.ID, error) {
 		return published, err
 	}
 	if watermark.Less(published) {
-		return published, fmt.Errorf("%s is archived through %s in an archive that was not given; give that one, or run evtlog restore", s.name(), published)
+		return published, fmt.Errorf("%s is archived through %s in an archive that this process does not use; specify that archive, or run evtlog restore", s.name(), published)
 	}
 	return published, nil
 }
@@ -85,7 +85,7 @@ func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, er
 			return through, nil
 		}
 		res, err := s.Redis.TrimExpired(ctx, through, published)
-		s.reportTrim(res, "they expired before the group had finished them")
+		s.reportTrim(res, "expired before the group finished them")
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held
 		}
@@ -155,7 +155,7 @@ func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.C
 		}
 		res, err := s.Redis.TrimThrough(ctx, through, published)
 		removed += res.Removed
-		s.reportTrim(res, "they were trimmed on request before the group had finished them")
+		s.reportTrim(res, "trimmed on request before the group finished them")
 		if _, moved := errors.AsType[*redislog.WatermarkError](err); moved {
 			continue
 		}
@@ -191,7 +191,7 @@ func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func
 		return published, err
 	}
 	if published.Less(through) {
-		return published, fmt.Errorf("the archive has not reached %s; run evtlog doctor, and trim again", through)
+		return published, fmt.Errorf("archiving has not reached record %s; run evtlog doctor, and trim again", through)
 	}
 	return published, nil
 }
@@ -204,7 +204,7 @@ func (s Stream) checkNoArchiver(ctx context.Context) error {
 		return err
 	}
 	if leased {
-		return errors.New("another process is archiving it; give that archive")
+		return errors.New("another process is archiving the stream; specify the archive that it uses")
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func (s Stream) checkNoArchiver(ctx context.Context) error {
 func (s Stream) checkTrimmed(ctx context.Context, through evtid.ID) error {
 	left, err := s.Redis.PageBefore(ctx, evtid.ID{}, through, 1)
 	if len(left) > 0 {
-		return fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and trim again", left[0].ID)
+		return fmt.Errorf("record %s cannot be trimmed from Redis yet; run evtlog doctor, and trim again", left[0].ID)
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 	asked := m.nextPageSize()
 	page, err := m.pageBefore(high, asked)
 	if err != nil {
-		return high, false, m.wrap("live stream", high, err)
+		return high, false, m.wrap(high, err)
 	}
 	whole, err := m.redisCompleteAbove(page)
 	if err != nil {
@@ -70,13 +70,13 @@ func (m *merge) redisCompleteAbove(page []evtlog.Record) (evtid.ID, error) {
 	if m.arch == nil {
 		hole, err := m.live.Hole(m.ctx)
 		if err != nil {
-			return hole, m.wrap("what the live stream has lost", page[0].ID, err)
+			return hole, m.wrap(page[0].ID, err)
 		}
 		return hole, nil
 	}
 	whole, known, err := m.live.WholeAbove(m.ctx)
 	if err != nil {
-		return whole, m.wrap("what the live stream has lost", page[0].ID, err)
+		return whole, m.wrap(page[0].ID, err)
 	}
 	if !known {
 		whole, err = m.Watermark(m.ctx)
@@ -93,7 +93,7 @@ func (m *merge) readBelowRedis(high evtid.ID) error {
 	// Only the published watermark is needed from this call.
 	_, published, err := m.live.Page(m.ctx, m.after, high, 1)
 	if err != nil {
-		return m.wrap("published watermark", high, err)
+		return m.wrap(high, err)
 	}
 	if m.arch == nil {
 		return m.checkGap(redisOnlyFacts{cursor: m.after, to: high, proof: Proof{Published: published}}, nil)

@@ -45,7 +45,7 @@ func (m *merge) forwardPage(cursor evtid.ID) (next evtid.ID, last bool, err erro
 	asked := m.nextPageSize()
 	page, published, err := m.pageAfter(cursor, m.to, asked, true)
 	if err != nil {
-		return cursor, false, m.wrap("live stream", cursor, err)
+		return cursor, false, m.wrap(cursor, err)
 	}
 	if err := m.learnAfterRestart(); err != nil {
 		return cursor, false, err
@@ -80,8 +80,8 @@ func lastID(page []evtlog.Record) evtid.ID {
 }
 
 const (
-	reasonElsewhere = "they were archived elsewhere and have left redis; read with that archive"
-	reasonTrimmed   = "they may have been trimmed, and there is no archive to read them from; continue after them"
+	reasonElsewhere = "they were moved from Redis to an archive that this process does not use; read with that archive"
+	reasonTrimmed   = "they may have been trimmed, and the stream has no archive; continue reading after the gap"
 )
 
 // forwardRedisOnly yields one page for a reader without an archive. It also requests the record at
@@ -95,7 +95,7 @@ func (m *merge) forwardRedisOnly(cursor evtid.ID) (next evtid.ID, last bool, err
 	}
 	page, published, err := m.pageAfter(after, m.to, asked, false)
 	if err != nil {
-		return cursor, false, m.wrap("live stream", cursor, err)
+		return cursor, false, m.wrap(cursor, err)
 	}
 	if err := m.checkHole(cursor, published); err != nil {
 		return cursor, false, err
@@ -122,7 +122,7 @@ func (m *merge) checkHole(cursor, published evtid.ID) error {
 	}
 	hole, err := m.live.Hole(m.ctx)
 	if err != nil {
-		return m.wrap("what the live stream has lost", cursor, err)
+		return m.wrap(cursor, err)
 	}
 	if !cursor.Less(hole) {
 		return nil

@@ -19,7 +19,7 @@ import (
 const firstRecordTimeout = 5 * time.Second
 
 // errTimeout is the cause that ends an attempt after the timeout.
-var errTimeout = errors.New("the archive has returned no record in time")
+var errTimeout = errors.New("timed out waiting for the archive")
 
 // archiveRead yields one range of the archive, in either direction.
 type archiveRead struct {
@@ -108,7 +108,7 @@ func (r *archiveRead) attempt() error {
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return errTimeout
 	}
-	return r.wrap("archive", r.position(), failure)
+	return fmt.Errorf("cannot read %s from the archive%s: %w", r.stream, atPosition(r.position()), failure)
 }
 
 // position returns the ID up to which the range was read.
@@ -132,7 +132,7 @@ func (r *archiveRead) checkBehind() error {
 		return nil
 	}
 	r.unreachable = &evtlog.UnreachableError{Stream: r.stream, After: evtid.Later(r.rest.After, w), To: r.rest.AtLeast,
-		Reason: fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy; connect the right one, or run evtlog restore", w)}
+		Reason: fmt.Sprintf("Redis lists them as archived, but this archive ends at %q, so it is a different archive or an older copy; connect the correct archive, or run evtlog restore", w)}
 	if r.rest.Reverse || !r.rest.After.Less(w) {
 		return r.unreachable
 	}

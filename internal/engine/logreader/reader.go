@@ -126,7 +126,7 @@ func (r *Reader) WholeAbove(ctx context.Context) (evtid.ID, error) {
 func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
 	last, err := r.live.Last(ctx)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("archive: read %s: newest id: %w", r.stream, err)
+		return evtid.ID{}, fmt.Errorf("cannot read the newest ID of %s: %w", r.stream, err)
 	}
 	asked, err := r.askAfterRestart(ctx)
 	if r.arch != nil && last.IsZero() && !asked {
@@ -151,7 +151,7 @@ func (r *Reader) CatchUp(ctx context.Context, id evtid.ID) error {
 func (r *Reader) Watermark(ctx context.Context) (evtid.ID, error) {
 	w, err := r.arch.Watermark(ctx, r.stream)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("archive: read %s: watermark: %w", r.stream, err)
+		return evtid.ID{}, fmt.Errorf("cannot read the archive's watermark for %s: %w", r.stream, err)
 	}
 	r.cachedWatermark.raise(w)
 	return w, nil
@@ -231,7 +231,7 @@ func (m *merge) completeProof(p *Proof) (err error) {
 	}
 	p.Watermark, err = m.live.Removed(m.ctx)
 	if err != nil {
-		return m.wrap("what left the live stream", m.after, err)
+		return m.wrap(m.after, err)
 	}
 	return nil
 }
@@ -247,11 +247,19 @@ func (m *merge) checkContext(at evtid.ID) error {
 	if cause := context.Cause(m.ctx); !errors.Is(err, cause) {
 		err = fmt.Errorf("%w: %w", err, cause)
 	}
-	return m.wrap("stopped", at, err)
+	return m.wrap(at, err)
 }
 
-func (m *merge) wrap(what string, at evtid.ID, err error) error {
-	return fmt.Errorf("archive: read %s at %q: %s: %w", m.stream, at, what, err)
+func (m *merge) wrap(at evtid.ID, err error) error {
+	return fmt.Errorf("cannot read %s%s: %w", m.stream, atPosition(at), err)
+}
+
+// atPosition describes where a read failed. It returns "" for the beginning of the log.
+func atPosition(id evtid.ID) string {
+	if id.IsZero() {
+		return ""
+	}
+	return " at " + id.String()
 }
 
 // monotonicID is an ID that can only increase. It is safe for concurrent use.

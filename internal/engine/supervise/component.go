@@ -128,13 +128,13 @@ func (c *Component) addChildren(specs []Spec) ([]*Component, error) {
 	c.system.mu.Lock()
 	defer c.system.mu.Unlock()
 	if c.closing {
-		return nil, fmt.Errorf("supervise: start: %w", evtlog.ErrStopped)
+		return nil, evtlog.ErrStopped
 	}
 	var children []*Component
 	for _, spec := range specs {
 		child := newComponent(c.system, c, spec)
 		if c.byName[spec.Name] != nil || slices.ContainsFunc(children, func(other *Component) bool { return other.path == child.path }) {
-			return nil, fmt.Errorf("supervise: start of %s: %w", child.path, ErrNameInUse)
+			return nil, fmt.Errorf("%s: %w", child.path, ErrNameInUse)
 		}
 		children = append(children, child)
 	}
@@ -153,15 +153,15 @@ func (c *Component) waitUntilUp(ctx context.Context) (err error) {
 	case <-c.up:
 	case <-ctx.Done():
 		if last := c.Node().Err; last != nil {
-			return fmt.Errorf("supervise: start: %s was not ready: %w (its last error: %w)", c.path, context.Cause(ctx), last)
+			return fmt.Errorf("%s was not ready: %w, last error: %w", c.path, context.Cause(ctx), last)
 		}
-		return fmt.Errorf("supervise: start: %s was not ready: %w", c.path, context.Cause(ctx))
+		return fmt.Errorf("%s was not ready: %w", c.path, context.Cause(ctx))
 	}
 	c.system.withLock(func() {
 		if c.node.State == notice.Failed {
 			err = c.node.Err
 		} else if c.closing {
-			err = fmt.Errorf("supervise: start: %w", evtlog.ErrStopped)
+			err = evtlog.ErrStopped
 		}
 	})
 	return err
@@ -337,7 +337,7 @@ func (s *System) stopError(all []*Component, cause error) error {
 		if running || errors.Is(c.stopErr, errAbandoned) {
 			stillRunning = append(stillRunning, c.path)
 		} else if c.stopErr != nil {
-			errs = append(errs, fmt.Errorf("supervise: %s ended with an error while stopping: %w", c.path, c.stopErr))
+			errs = append(errs, fmt.Errorf("%s failed while stopping: %w", c.path, c.stopErr))
 		}
 	}
 	if len(stillRunning) > 0 {

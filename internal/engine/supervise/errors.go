@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNameInUse is returned by Start when the parent already has a child with the same name.
-var ErrNameInUse = errors.New("a component of this name exists; choose another")
+var ErrNameInUse = errors.New("component already exists; choose another name")
 
 var errAbandoned = errors.New("still running after its stop timeout")
 
@@ -80,7 +80,7 @@ type FailedError struct {
 
 // Error implements error.
 func (e *FailedError) Error() string {
-	return fmt.Sprintf("supervise: %s given up after %d restarts: %v; correct the cause and start the program again", e.Component, e.Restarts, e.Err)
+	return fmt.Sprintf("%s failed permanently after %d restarts: %v", e.Component, e.Restarts, e.Err)
 }
 
 // Unwrap returns the cause.
@@ -97,7 +97,7 @@ type StopError struct {
 
 // Error implements error.
 func (e *StopError) Error() string {
-	return fmt.Sprintf("supervise: not stopped in time (%v): %s", e.Err, strings.Join(e.Components, ", "))
+	return fmt.Sprintf("components did not stop in time (%v): %s", e.Err, strings.Join(e.Components, ", "))
 }
 
 // Unwrap returns Err.

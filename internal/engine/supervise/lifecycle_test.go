@@ -169,7 +169,7 @@ func TestProtoactorLogsAreSuppressed(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustStop(t, s)
-	if got := b.String(); strings.Contains(got, "[ACTOR]") || strings.Contains(got, "actor system") || strings.Count(got, "component restarts") != 2 {
+	if got := b.String(); strings.Contains(got, "[ACTOR]") || strings.Contains(got, "actor system") || strings.Count(got, "restarting component") != 2 {
 		t.Errorf("log:\n%s", got)
 	}
 }
@@ -204,8 +204,8 @@ func TestTreeReportsQueueDepth(t *testing.T) {
 
 func TestErrorsSayWhatToDo(t *testing.T) {
 	for want, err := range map[string]error{
-		"supervise: b/c given up after 3 restarts: boom; correct the cause and start the program again": &supervise.FailedError{Component: "b/c", Restarts: 3, Err: errBoom},
-		"supervise: not stopped in time (boom): b/c, b/a":                                               &supervise.StopError{Components: []string{"b/c", "b/a"}, Err: errBoom},
+		"b/c failed permanently after 3 restarts: boom":    &supervise.FailedError{Component: "b/c", Restarts: 3, Err: errBoom},
+		"components did not stop in time (boom): b/c, b/a": &supervise.StopError{Components: []string{"b/c", "b/a"}, Err: errBoom},
 		"panic: boom": &supervise.PanicError{Value: errBoom},
 	} {
 		if err.Error() != want || !errors.Is(err, errBoom) {

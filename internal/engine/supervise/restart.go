@@ -46,7 +46,7 @@ func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, c
 	}
 	s.withLock(func() { c.node.Restarts++ })
 	c.setState(c.ctx, notice.Degraded, err)
-	s.log(slog.LevelWarn, "component restarts", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
+	s.log(slog.LevelWarn, "restarting component", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
 	s.emit(notice.Restarted{Component: c.path, Reason: err, Restarts: v.next.attempts, Delay: v.delay})
 	time.AfterFunc(v.delay, func() {
 		s.withLock(func() {

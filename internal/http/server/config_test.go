@@ -67,7 +67,7 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 		"streams: [{name: a/b, read_only: true, keep_last: 1}]":                      "ReadOnly",
 		"streams: [{name: a/b, read_only: true, idempotency_window: 1h}]":            "ReadOnly",
 		"streams: [{name: a/b}]\narchive: {file: x, ca: ca.pem}":                     "archive.nodes",
-		"streams: [{name: a/b, durability: commit}]":                                 "needs an archive",
+		"streams: [{name: a/b, durability: commit}]":                                 "archive is required",
 		"streams: [{name: a/b, durability: batch:0}]":                                "unknown durability",
 		"streams: [{name: a/b, durability: -1}]":                                     "unknown durability",
 		"streams: [{name: a/b, read_only: true, durability: commit}]":                "ReadOnly",

@@ -83,7 +83,7 @@ func (c *client) runQueue() {
 // written.
 func (c *client) disconnectAfterPanic() {
 	if cause := recover(); cause != nil {
-		c.server.log.Error("the in-process Redis closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
+		c.server.log.Error("in-process Redis panicked and closed a connection, please report this bug", "panic", cause, "stack", string(debug.Stack()))
 		c.disconnect()
 	}
 }

@@ -67,7 +67,7 @@ func (s *Server) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 func Listen(address string, log *slog.Logger) (*Server, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
-		return nil, fmt.Errorf("in-process Redis: %w", err)
+		return nil, fmt.Errorf("cannot start the in-process Redis: %w", err)
 	}
 	s := New(log)
 	s.listener = listener

@@ -150,7 +150,7 @@ func (c *Client) Close() error {
 }
 
 func (c *Client) errClosed(op string) error {
-	return &ConnError{Op: op, Addr: c.Addr(), Err: fmt.Errorf("the client was closed: %w: %w", evtlog.ErrStopped, net.ErrClosed)}
+	return &ConnError{Op: op, Addr: c.Addr(), Err: fmt.Errorf("client %w: %w", evtlog.ErrStopped, net.ErrClosed)}
 }
 
 const (
@@ -208,7 +208,7 @@ func (c *Client) At(ctx context.Context, addr, op string, f func(*Conn) error) e
 		err = conn.Fail(ProtocolError("replies and commands do not match"))
 	}
 	if conn.err != nil {
-		c.cfg.Logger.Debug("redis: connection dropped", "op", op, "addr", addr, "err", conn.err)
+		c.cfg.Logger.Debug("Redis connection dropped", "op", op, "addr", addr, "err", conn.err)
 	}
 	return err
 }

@@ -89,21 +89,21 @@ func (c Config) Location() (string, error) {
 func (c Config) validate() (endpoint, error) {
 	switch {
 	case c.DialTimeout < time.Millisecond:
-		return endpoint{}, &evtlog.ConfigError{Field: "DialTimeout", Reason: c.DialTimeout.String() + " is below 1ms"}
+		return endpoint{}, &evtlog.ConfigError{Field: "DialTimeout", Value: c.DialTimeout.String(), Reason: "must be at least 1ms"}
 	case c.CommandTimeout < time.Millisecond:
-		return endpoint{}, &evtlog.ConfigError{Field: "CommandTimeout", Reason: c.CommandTimeout.String() + " is below 1ms"}
+		return endpoint{}, &evtlog.ConfigError{Field: "CommandTimeout", Value: c.CommandTimeout.String(), Reason: "must be at least 1ms"}
 	case c.PoolSize < 0:
-		return endpoint{}, &evtlog.ConfigError{Field: "PoolSize", Reason: strconv.Itoa(c.PoolSize) + " is negative"}
+		return endpoint{}, &evtlog.ConfigError{Field: "PoolSize", Value: strconv.Itoa(c.PoolSize), Reason: "must not be negative"}
 	}
 	ep, err := parseURL(c.URL)
 	if err != nil {
 		return endpoint{}, err
 	}
 	if c.TLS != nil && (ep.caFile != "" || ep.serverName != "") {
-		return endpoint{}, &evtlog.ConfigError{Field: "TLS", Reason: "the URL has ca or server_name too", Hint: "set one of them"}
+		return endpoint{}, &evtlog.ConfigError{Field: "TLS", Reason: "cannot be combined with ca or server_name in the URL", Hint: "remove one of them"}
 	}
 	if c.TLS != nil && !ep.tls {
-		return endpoint{}, &evtlog.ConfigError{Field: "TLS", Reason: "it is set but the URL is not rediss://; the connection would be in the clear"}
+		return endpoint{}, &evtlog.ConfigError{Field: "TLS", Reason: "the URL selects an unencrypted connection; use rediss://"}
 	}
 	return ep, nil
 }
@@ -148,7 +148,7 @@ type endpoint struct {
 // malformed URL might contain the password.
 func parseURL(raw string) (endpoint, error) {
 	if !strings.Contains(raw, "://") {
-		return endpoint{}, badURL("it has no scheme; write redis://host:port/database")
+		return endpoint{}, badURL("the scheme is missing; use the form redis://host:port/database")
 	}
 	if raw == InProcessURL {
 		return endpoint{network: "pipe", seeds: []string{"in-process"}}, nil
@@ -158,7 +158,7 @@ func parseURL(raw string) (endpoint, error) {
 	isValid := err == nil && u.Opaque == ""
 	if !isValid {
 		// url's own error quotes the whole URL, password included.
-		return endpoint{}, badURL("it cannot be parsed; percent-encode special characters in the password")
+		return endpoint{}, badURL("cannot parse the URL; percent-encode special characters in the password")
 	}
 	var ep endpoint
 	switch u.Scheme {
@@ -172,13 +172,13 @@ func parseURL(raw string) (endpoint, error) {
 	case "unix":
 		ep, err = parseUnix(u)
 	default:
-		err = badURL("its scheme must be redis, redis+cluster, redis+sentinel, the same with rediss, or unix")
+		err = badURL("the scheme must be redis, redis+cluster, redis+sentinel, their rediss (TLS) variants, or unix")
 	}
 	if err != nil {
 		return endpoint{}, err
 	}
 	if u.Fragment != "" {
-		return endpoint{}, badURL("it has a fragment; percent-encode '#' in the password")
+		return endpoint{}, badURL("must not contain a fragment; percent-encode '#' in the password")
 	}
 	query := u.Query()
 	ep.caFile = query.Get("ca")
@@ -223,21 +223,21 @@ func checkParameters(u *url.URL, known ...string) error {
 	query, err := url.ParseQuery(u.RawQuery) // URL.Query would drop a malformed parameter
 	isValid := err == nil && !u.ForceQuery
 	if !isValid {
-		return badURL("its parameters cannot be parsed; join them with &, and percent-encode special characters in a password")
+		return badURL("cannot parse the query parameters; join them with &, and percent-encode special characters in the password")
 	}
 	for name, values := range query {
 		if !slices.Contains(known, name) {
-			return badURL("its only parameters may be " + strings.Join(known, ", ") + "; percent-encode '?' in the password")
+			return badURL("the only supported parameters are " + strings.Join(known, ", ") + "; percent-encode '?' in the password")
 		}
 		if len(values) > 1 || values[0] == "" {
-			return badURL("its parameter " + name + " is empty or repeated; give one value, or leave it out")
+			return badURL("parameter " + name + " must have exactly one non-empty value")
 		}
 	}
 	if (query.Has("ca") || query.Has("server_name")) && !strings.HasPrefix(u.Scheme, "rediss") {
-		return badURL("it has ca or server_name and does not encrypt; write rediss")
+		return badURL("ca and server_name require TLS; use the rediss scheme")
 	}
 	if query.Get("server_name") == anyServerName && query.Get("ca") == "" {
-		return badURL("server_name=* needs an authority; add ca=/path/to/ca.pem")
+		return badURL("server_name=* requires a CA certificate; add ca=/path/to/ca.pem")
 	}
 	return nil
 }
@@ -247,7 +247,7 @@ func checkParameters(u *url.URL, known ...string) error {
 func parseSentinels(u *url.URL, more []string) (endpoint, error) {
 	primary, database, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
 	if primary == "" {
-		return endpoint{}, badURL("it does not name the primary; write redis+sentinel://host1,host2/mymaster")
+		return endpoint{}, badURL("the name of the primary is missing; use the form redis+sentinel://host1,host2/mymaster")
 	}
 	if err := checkParameters(u, "password_file", "ca", "server_name", "sentinel_username", "sentinel_password"); err != nil {
 		return endpoint{}, err
@@ -273,7 +273,7 @@ func addresses(first string, more []string, defaultPort string) []string {
 
 func parseUnix(u *url.URL) (endpoint, error) {
 	if u.Host != "" || u.Path == "" {
-		return endpoint{}, badURL("a socket is written unix:///absolute/path.sock")
+		return endpoint{}, badURL("a Unix socket must have the form unix:///absolute/path.sock")
 	}
 	if err := checkParameters(u, "password_file", "db"); err != nil {
 		return endpoint{}, err
@@ -291,7 +291,7 @@ func parseDB(s string) (int, error) {
 	}
 	db, err := strconv.ParseUint(s, 10, 31)
 	if err != nil {
-		return 0, badURL("what follows the host is not the number of a database; percent-encode '/' in the password")
+		return 0, badURL("the path must be a database number; percent-encode '/' in the password")
 	}
 	return int(db), nil
 }
@@ -304,10 +304,10 @@ func parseUser(info *url.Userinfo, hasFile bool) (user, password string, err err
 	}
 	password, _ = info.Password()
 	if password != "" && hasFile {
-		return "", "", badURL("it has a password and a password_file; remove one of them")
+		return "", "", badURL("a password cannot be combined with password_file; remove one of them")
 	}
 	if password == "" && !hasFile {
-		return "", "", badURL("it names a user without a password; write user:password@ or :password@")
+		return "", "", badURL("a user requires a password; use user:password@ or :password@")
 	}
 	return info.Username(), password, nil
 }

@@ -59,7 +59,7 @@ func TestURLErrorsContainNoSecrets(t *testing.T) {
 func TestURLErrorExplainsMissingScheme(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"127.0.0.1:6379", "localhost:6379", "localhost", "/run/r.sock"} {
-		if _, err := parseURL(url); err == nil || !strings.Contains(err.Error(), "it has no scheme; write redis://host:port/database") {
+		if _, err := parseURL(url); err == nil || !strings.Contains(err.Error(), "the scheme is missing; use the form redis://host:port/database") {
 			t.Errorf("%s: got %v", url, err)
 		}
 	}

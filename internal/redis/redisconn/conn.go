@@ -351,7 +351,7 @@ func (s *Scanner) Length(kind byte) int {
 func (s *Scanner) Text(n int) (start, end int) {
 	start, end = s.pos, s.pos+n
 	if n < 0 || len(s.buf) < end+2 && !s.fill(end+2) || s.buf[end] != '\r' || s.buf[end+1] != '\n' {
-		s.Fail("a string is nil, or longer than announced")
+		s.Fail("a string is nil or longer than its declared length")
 		return 0, 0
 	}
 	s.pos = end + 2
@@ -383,7 +383,7 @@ func (s *Scanner) skip(depth int) {
 	switch {
 	case !s.fill(s.pos + 1):
 	case depth > maxDepth:
-		s.Fail("a reply nests too deep")
+		s.Fail("a reply is nested too deeply")
 	case s.buf[s.pos] == '*':
 		for n := s.Length('*'); n > 0 && s.err == nil; n-- {
 			s.skip(depth + 1)

@@ -145,10 +145,10 @@ func (c Config) Login(ctx context.Context) (user, password string, err error) {
 	}
 	user, password, err = c.Credentials(ctx)
 	if err != nil {
-		return "", "", fmt.Errorf("redis: %w: Config.Credentials has failed: %w", evtlog.ErrUnavailable, err)
+		return "", "", fmt.Errorf("%w: the Credentials function failed: %w", evtlog.ErrUnavailable, err)
 	}
 	if user != "" && password == "" { // Redis would silently use the default user
-		return "", "", &evtlog.ConfigError{Field: "Credentials", Reason: "it has returned a user without a password"}
+		return "", "", &evtlog.ConfigError{Field: "Credentials", Reason: "the function returned a user without a password"}
 	}
 	return user, password, nil
 }
@@ -163,11 +163,11 @@ func urlLogin(url string) (user, password string, err error) {
 	}
 	text, err := os.ReadFile(ep.passwordFile)
 	if err != nil {
-		return "", "", &evtlog.ConfigError{Field: "URL", Reason: "its password_file cannot be read: " + err.Error(), Err: err}
+		return "", "", &evtlog.ConfigError{Field: "URL", Reason: "cannot read password_file: " + err.Error(), Err: err}
 	}
 	password = strings.TrimRight(string(text), "\r\n")
 	if password == "" {
-		return "", "", badURL("its password_file, " + ep.passwordFile + ", is empty")
+		return "", "", badURL("password_file " + ep.passwordFile + " is empty")
 	}
 	return ep.user, password, nil
 }
@@ -182,11 +182,11 @@ func (ep endpoint) tlsConfig() (*tls.Config, error) {
 	}
 	pem, err := os.ReadFile(ep.caFile)
 	if err != nil {
-		return nil, &evtlog.ConfigError{Field: "URL", Reason: "its authority (ca) cannot be read: " + err.Error(), Err: err}
+		return nil, &evtlog.ConfigError{Field: "URL", Reason: "cannot read the ca file: " + err.Error(), Err: err}
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
-		return nil, badURL("its authority (ca), " + ep.caFile + ", holds no certificate in PEM form")
+		return nil, badURL("ca file " + ep.caFile + " contains no PEM certificate")
 	}
 	if ep.serverName != anyServerName {
 		return &tls.Config{RootCAs: roots, ServerName: ep.serverName}, nil
@@ -212,7 +212,7 @@ type VersionError struct {
 
 // Error implements error.
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("redis: redis %s at %s is not supported: %s", e.Version, e.Addr, e.Reason)
+	return fmt.Sprintf("Redis %s at %s is not supported: %s", e.Version, e.Addr, e.Reason)
 }
 
 // checkVersion rejects versions before 7.0.5. A server that does not report its version passes.
@@ -221,11 +221,11 @@ func checkVersion(text string) (reason string, ok bool) {
 	if n, _ := fmt.Sscanf(text, "%d.%d.%d", &v[0], &v[1], &v[2]); n == 0 || slices.Compare(v, []int{7, 0, 5}) >= 0 {
 		return "", true
 	}
-	reason = "upgrade to Redis 7.0.5 or later, or to Valkey"
+	reason = "the version is too old"
 	if v[0] == 7 {
-		reason = "XAUTOCLAIM over trimmed records corrupts its memory (CVE-2022-31144, CVE-2022-35951); " + reason
+		reason = "XAUTOCLAIM on trimmed records corrupts the server's memory (CVE-2022-31144, CVE-2022-35951)"
 	}
-	return reason, false
+	return reason + "; upgrade to Redis 7.0.5 or later, or to Valkey", false
 }
 
 // Info is the text of a reply to INFO.

@@ -1,10 +1,12 @@
 package redisconn
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 
 	"github.com/evtlog/evtlog"
@@ -56,7 +58,11 @@ type ServerError struct {
 
 // Error implements error.
 func (e *ServerError) Error() string {
-	return fmt.Sprintf("redis: %s at %s: %s; %s", e.Op, e.Addr, e.Message, e.advice)
+	request := fmt.Sprintf("%q", e.Op)
+	if e.Op == opConnect {
+		request = "the connection"
+	}
+	return fmt.Sprintf("Redis at %s rejected %s: %s; %s", e.Addr, request, strings.TrimSuffix(e.Message, "."), e.advice)
 }
 
 // Redirected reports whether another server may accept the command, as during a failover or slot
@@ -85,18 +91,33 @@ type ConnError struct {
 
 // Error implements error.
 func (e *ConnError) Error() string {
-	advice := "the connection is closed, its last commands may or may not have been done"
+	var advice string
 	switch {
-	case errors.Is(e.Err, net.ErrClosed):
-		advice = "its last commands may or may not have been done"
+	case errors.Is(e.Err, net.ErrClosed), errors.Is(e.Err, context.Canceled):
+		// This process gave up, so there is nothing to correct.
 	case errors.As(e.Err, new(x509.HostnameError)):
-		advice = "if this is the right server, add server_name to the URL: the name in its certificate, or * with ca"
+		advice = "; if this is the right server, set server_name in the URL to the name in its certificate, or to * together with ca"
 	case errors.Is(e.Err, errNoSlots):
-		advice = "join the nodes with redis-cli --cluster create, or name a node of a running cluster"
+		advice = "; create the cluster with redis-cli --cluster create, or connect to a node of a running cluster"
 	case e.Op == opConnect:
-		advice = "nothing was asked of it yet; see that Redis serves there and that the URL is right"
+		advice = "; check that Redis is running and that the URL is correct"
 	}
-	return fmt.Sprintf("redis: %s at %s: %v; %s", e.Op, e.Addr, e.Err, advice)
+	if e.Op == opConnect {
+		return fmt.Sprintf("cannot connect to Redis at %s: %v%s", e.Addr, withoutAddresses(e.Err), advice)
+	}
+	return fmt.Sprintf("no valid reply from Redis at %s to %q, which may or may not have run: %v%s", e.Addr, e.Op, withoutAddresses(e.Err), advice)
+}
+
+// withoutAddresses removes a prefix such as "dial tcp 127.0.0.1:6379: connect: " from a network
+// error, because ConnError already names the operation and the address.
+func withoutAddresses(err error) error {
+	if call, ok := errors.AsType[*os.SyscallError](err); ok {
+		return call.Err
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil {
+		return op.Err
+	}
+	return err
 }
 
 // Unwrap returns [evtlog.ErrUnavailable] and the cause.
@@ -117,52 +138,52 @@ type rule struct {
 	// closes is true if the server is no longer the right one, or wants a new login. The
 	// connection is closed once its outstanding replies are read.
 	closes bool
-	// advice is appended to the error message.
+	// advice is the remedy that is appended to the error message.
 	advice string
 }
 
 // rules classifies all error replies. The first matching prefix applies, so a longer prefix must
 // come before a shorter one.
 var rules = []rule{
-	{"OOM", Backpressure, evtlog.ErrOutOfMemory, false, "raise maxmemory, or let retention make room, and try again"},
-	{"MISCONF", Backpressure, evtlog.ErrNotPersisting, false, "see why the server cannot save to disk; writes continue once it can"},
-	{"NOREPLICAS", Backpressure, evtlog.ErrUnavailable, false, "too few replicas are connected (min-replicas-to-write); writes continue once they are"},
-	{"BUSY ", Backpressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
-	{"UNKILLABLE", Backpressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
-	{"TRYAGAIN", Backpressure, evtlog.ErrUnavailable, false, "slots are being moved; try again"},
-	{"ERR max number of clients reached", Backpressure, evtlog.ErrUnavailable, true, "raise maxclients, or close connections, and try again"},
+	{"OOM", Backpressure, evtlog.ErrOutOfMemory, false, "raise maxmemory or lower the stream's retention, and try again"},
+	{"MISCONF", Backpressure, evtlog.ErrNotPersisting, false, "check the server's disk and log"},
+	{"NOREPLICAS", Backpressure, evtlog.ErrUnavailable, false, "reconnect the replicas, or lower min-replicas-to-write"},
+	{"BUSY ", Backpressure, evtlog.ErrUnavailable, false, "try again when the running script has finished"},
+	{"UNKILLABLE", Backpressure, evtlog.ErrUnavailable, false, "try again when the running script has finished"},
+	{"TRYAGAIN", Backpressure, evtlog.ErrUnavailable, false, "try again when the slot migration has finished"},
+	{"ERR max number of clients reached", Backpressure, evtlog.ErrUnavailable, true, "raise maxclients or close other connections, and try again"},
 
-	{"LOADING", Transient, evtlog.ErrUnavailable, true, "the server is loading its data; connect again in a moment"},
-	{"MASTERDOWN", Transient, evtlog.ErrUnavailable, true, "the replica has lost its primary; connect again in a moment"},
-	{"CLUSTERDOWN", Transient, evtlog.ErrUnavailable, true, "the cluster has no quorum; connect again in a moment"},
+	{"LOADING", Transient, evtlog.ErrUnavailable, true, "try again in a moment"},
+	{"MASTERDOWN", Transient, evtlog.ErrUnavailable, true, "try again when the replica has reconnected to its primary"},
+	{"CLUSTERDOWN", Transient, evtlog.ErrUnavailable, true, "try again when the cluster has recovered"},
 
-	{"READONLY", Topology, evtlog.ErrReadOnlyReplica, true, "the server is a replica; connect to the primary"},
-	{"MOVED", Topology, evtlog.ErrServer, true, "another node of the cluster has the slot; connect again, to that one"},
-	{"ASK ", Topology, evtlog.ErrServer, true, "the slot is being moved to another node; try again when that is done"},
-	{"NOGROUP", Topology, evtlog.ErrNoGroup, false, "name an existing group, or start a consumer, which creates it"},
-	{"UNBLOCKED the stream key no longer exists", Topology, evtlog.ErrNoGroup, false, "the stream was moved to another node, or deleted with its groups; a consumer continues by itself"},
-	{"UNBLOCKED", Topology, evtlog.ErrUnavailable, true, "the blocked read was ended from outside; connect again"},
+	{"READONLY", Topology, evtlog.ErrReadOnlyReplica, true, "connect to the primary"},
+	{"MOVED", Topology, evtlog.ErrServer, true, "reconnect to the cluster node that owns the slot"},
+	{"ASK ", Topology, evtlog.ErrServer, true, "try again when the slot migration has finished"},
+	{"NOGROUP", Topology, evtlog.ErrNoGroup, false, "check the group's name, or start a consumer to create the group"},
+	{"UNBLOCKED the stream key no longer exists", Topology, evtlog.ErrNoGroup, false, "check whether the stream was deleted or moved to another node"},
+	{"UNBLOCKED", Topology, evtlog.ErrUnavailable, true, "reconnect and try again"},
 
-	{"WRONGTYPE", Terminal, evtlog.ErrWrongType, false, "the key holds another type; choose another stream name"},
-	{"NOAUTH", Terminal, evtlog.ErrDenied, true, "the server wants a password; put it into the URL"},
-	{"WRONGPASS", Terminal, evtlog.ErrDenied, false, "correct user and password in the URL"},
-	{"NOPERM", Terminal, evtlog.ErrDenied, false, "let the ACL user run this command on this key"},
-	{"DENIED", Terminal, evtlog.ErrDenied, true, "protected mode is on; set a password or bind an address"},
-	{"ERR The user executing the script", Terminal, evtlog.ErrDenied, false, "let the ACL user run the commands of streams, XTRIM and XGROUP included"},
-	{"ERR ACL failure in script", Terminal, evtlog.ErrDenied, false, "let the ACL user run the commands of streams, XTRIM and XGROUP included"},
-	{"ERR AUTH", Terminal, evtlog.ErrDenied, false, "the server has no password; take it out of the URL"},
-	{"ERR DB index", Terminal, evtlog.ErrServer, false, "choose a database that the server has"},
-	{"ERR SELECT is not allowed in cluster mode", Terminal, evtlog.ErrServer, false, "a cluster has only database 0; take the number out of the URL"},
-	{"ERR This instance has cluster support disabled", Terminal, evtlog.ErrServer, false, "the URL lists servers that are no cluster; name the primary, or its sentinels"},
-	{"ERR unknown command", Terminal, evtlog.ErrServer, false, "the server lacks the command, or has it renamed"},
-	{"ERR unknown subcommand", Terminal, evtlog.ErrServer, false, "the server lacks the command, or has it renamed"},
+	{"WRONGTYPE", Terminal, evtlog.ErrWrongType, false, "choose another stream name"},
+	{"NOAUTH", Terminal, evtlog.ErrDenied, true, "add the password to the URL"},
+	{"WRONGPASS", Terminal, evtlog.ErrDenied, false, "correct the user and password in the URL"},
+	{"NOPERM", Terminal, evtlog.ErrDenied, false, "grant the ACL user access to this command and key"},
+	{"DENIED", Terminal, evtlog.ErrDenied, true, "set a password on the server, or turn off protected mode"},
+	{"ERR The user executing the script", Terminal, evtlog.ErrDenied, false, "grant the ACL user all stream commands, including XTRIM and XGROUP"},
+	{"ERR ACL failure in script", Terminal, evtlog.ErrDenied, false, "grant the ACL user all stream commands, including XTRIM and XGROUP"},
+	{"ERR AUTH", Terminal, evtlog.ErrDenied, false, "remove the password from the URL"},
+	{"ERR DB index", Terminal, evtlog.ErrServer, false, "correct the database number in the URL"},
+	{"ERR SELECT is not allowed in cluster mode", Terminal, evtlog.ErrServer, false, "remove the database number from the URL"},
+	{"ERR This instance has cluster support disabled", Terminal, evtlog.ErrServer, false, "use the URL of the primary or its sentinels instead of a cluster URL"},
+	{"ERR unknown command", Terminal, evtlog.ErrServer, false, "check that the server supports the command and has not renamed it"},
+	{"ERR unknown subcommand", Terminal, evtlog.ErrServer, false, "check that the server supports the command and has not renamed it"},
 
-	{"ERR The ID specified in XADD", Caller, evtlog.ErrNonMonotonic, false, "another writer is at work; stop one of them"},
-	{"ERR The stream has exhausted", Caller, evtlog.ErrNonMonotonic, false, "the stream's top is the last id there is; a foreign writer put it there"},
-	{"BUSYGROUP", Caller, evtlog.ErrServer, false, "the group exists already"},
-	{"CROSSSLOT", Caller, evtlog.ErrServer, false, "the keys of the command are in different slots"},
-	{"EXECABORT", Caller, evtlog.ErrServer, false, "a command of the transaction was rejected when it was queued"},
-	{"", Caller, evtlog.ErrServer, false, "the command does not fit this server"},
+	{"ERR The ID specified in XADD", Caller, evtlog.ErrNonMonotonic, false, "stop the stream's other writer"},
+	{"ERR The stream has exhausted", Caller, evtlog.ErrNonMonotonic, false, "use a new stream, because another Redis client has appended the highest possible ID"},
+	{"BUSYGROUP", Caller, evtlog.ErrServer, false, "use the existing group, or choose another name"},
+	{"CROSSSLOT", Caller, evtlog.ErrServer, false, "use Redis keys with the same hash tag"},
+	{"EXECABORT", Caller, evtlog.ErrServer, false, "check the server's version and configuration"},
+	{"", Caller, evtlog.ErrServer, false, "check the server's version and configuration"},
 }
 
 func ruleFor(message string) rule {

@@ -73,7 +73,7 @@ func TestEveryRuleIsReachableAndGivesAdvice(t *testing.T) {
 func TestServerErrorText(t *testing.T) {
 	t.Parallel()
 	err := Rejection("XADD cm/feed", "h:1", "OOM command not allowed")
-	const want = "redis: XADD cm/feed at h:1: OOM command not allowed; raise maxmemory, or let retention make room, and try again"
+	const want = "Redis at h:1 rejected \"XADD cm/feed\": OOM command not allowed; raise maxmemory or lower the stream's retention, and try again"
 	if err.Error() != want {
 		t.Fatalf("got %q", err)
 	}
@@ -86,9 +86,10 @@ func TestConnErrorGivesAdvice(t *testing.T) {
 		err  ConnError
 		want string
 	}{
-		{ConnError{Op: "XADD q/s", Addr: "h:1", Err: io.EOF}, "redis: XADD q/s at h:1: EOF; the connection is closed, its last commands may or may not have been done"},
-		{ConnError{Op: opConnect, Addr: "h:1", Err: io.EOF}, "redis: connect at h:1: EOF; nothing was asked of it yet; see that Redis serves there and that the URL is right"},
-		{ConnError{Op: opConnect, Addr: "h:1", Err: net.ErrClosed}, "redis: connect at h:1: use of closed network connection; its last commands may or may not have been done"},
+		{ConnError{Op: "XADD q/s", Addr: "h:1", Err: io.EOF}, `no valid reply from Redis at h:1 to "XADD q/s", which may or may not have run: EOF`},
+		{ConnError{Op: "PING", Addr: "h:1", Err: &net.OpError{Op: "read", Net: "tcp", Addr: &net.TCPAddr{Port: 1}, Err: io.EOF}}, `no valid reply from Redis at h:1 to "PING", which may or may not have run: EOF`},
+		{ConnError{Op: opConnect, Addr: "h:1", Err: io.EOF}, "cannot connect to Redis at h:1: EOF; check that Redis is running and that the URL is correct"},
+		{ConnError{Op: opConnect, Addr: "h:1", Err: net.ErrClosed}, "cannot connect to Redis at h:1: use of closed network connection"},
 	} {
 		if got := c.err.Error(); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)

@@ -288,7 +288,7 @@ func nodeAddr(asked, hostPort string) string {
 }
 
 // errNoSlots means that a node is in cluster mode, but not yet part of a cluster.
-var errNoSlots = errors.New("no slot has a server")
+var errNoSlots = errors.New("the cluster has no assigned slots")
 
 // askCluster asks a node of a cluster which server owns which slots.
 func (c *Client) askCluster(ctx context.Context, addr string) ([]slotRange, error) {
@@ -313,17 +313,17 @@ func (c *Client) askCluster(ctx context.Context, addr string) ([]slotRange, erro
 func parseSlots(asked string, reply any) (ranges []slotRange, err error) {
 	rows, err := redis.Values(reply, nil)
 	if err != nil {
-		return nil, ProtocolError("the slots are not a list")
+		return nil, ProtocolError("the CLUSTER SLOTS reply is not a list")
 	}
 	for _, row := range rows {
 		part, _ := row.([]any)
 		var first, last uint16
 		var node []any
 		if _, err := redis.Scan(part, &first, &last, &node); err != nil {
-			return nil, ProtocolError("a range of slots is not two numbers and a server")
+			return nil, ProtocolError("malformed slot range")
 		}
 		if len(node) < 2 {
-			return nil, ProtocolError("a range of slots is not two numbers and a server")
+			return nil, ProtocolError("malformed slot range")
 		}
 		host, _ := redis.String(node[0], nil) // nil stands for the host that was asked
 		port, _ := node[1].(int64)
@@ -375,11 +375,11 @@ func (c *Client) primaryBySentinel(ctx context.Context, addr string) (string, er
 	at, err := redis.Strings(conn.DoWithin(ctx, "SENTINEL", "get-master-addr-by-name", c.ep.primary))
 	switch {
 	case errors.Is(err, redis.ErrNil):
-		return "", &evtlog.ConfigError{Field: "URL", Reason: "the sentinel at " + addr + " watches no primary called " + c.ep.primary}
+		return "", &evtlog.ConfigError{Field: "URL", Reason: "the sentinel at " + addr + " does not monitor a primary named " + c.ep.primary}
 	case err != nil:
 		return "", err
 	case len(at) != 2:
-		return "", &ConnError{Op: "SENTINEL", Addr: addr, Err: ProtocolError("the address is not a host and a port")}
+		return "", &ConnError{Op: "SENTINEL", Addr: addr, Err: ProtocolError("malformed address of the primary")}
 	}
 	return net.JoinHostPort(at[0], at[1]), nil
 }

@@ -281,10 +281,10 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 func (w *Writer) receiveCall(n int) ([]string, error) {
 	replies, err := receiveAs(w.conn, redis.Strings)
 	if err == nil && len(replies) != n {
-		return nil, w.conn.Fail(protocolError("the script has not replied to each append"))
+		return nil, w.conn.Fail(protocolError("the script did not reply to every append"))
 	}
 	if rejection, ok := errors.AsType[*ServerError](err); ok && !rejection.Known() {
-		return nil, w.conn.Fail(protocolError("the script has failed, perhaps after a write: " + rejection.Message))
+		return nil, w.conn.Fail(protocolError("the script failed, possibly after a write: " + rejection.Message))
 	}
 	return replies, err
 }

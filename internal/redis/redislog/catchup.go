@@ -51,7 +51,7 @@ type LaggingGroup struct {
 // LaggingGroups lists the lagging groups. It omits a group whose catch-up stream was deleted, until
 // a member recreates that stream.
 func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err error) {
-	err = l.with(ctx, "lagging groups", func(s *session) error {
+	err = l.with(ctx, "list lagging groups of", func(s *session) error {
 		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
 		if err != nil {
 			return err
@@ -113,7 +113,7 @@ func (l *Log) addWaits(ctx context.Context, lagging []LaggingGroup) error {
 		if g.Delay == 0 || !g.Read.Less(g.Filled) {
 			continue
 		}
-		err := l.with(ctx, "next record of "+g.Group, func(s *session) error {
+		err := l.with(ctx, "read next record of "+g.Group, func(s *session) error {
 			replies, err := s.pipelineAll(command{"TIME"}, command{"XRANGE", l.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
 			if err != nil {
 				return err
@@ -191,8 +191,8 @@ type UnattendedError struct {
 
 // Error implements error.
 func (e *UnattendedError) Error() string {
-	return fmt.Sprintf("the group %q of %s is lagging, and no member reads its catch-up stream; members that read only the live stream get no records, not even new ones; "+
-		"run an evtlog consumer in the group, or give the group back to other programs as docs/develop/consumers.md describes", e.Group, e.Stream)
+	return fmt.Sprintf("group %q of %s is lagging and no consumer reads its catch-up stream, so other Redis clients in the group receive no records, not even new ones; "+
+		"run an evtlog consumer in the group, or hand the group back to the other clients (see docs/develop/consumers.md)", e.Group, e.Stream)
 }
 
 // fillStep is the number of records per transaction, which blocks Redis for about a millisecond.
@@ -227,7 +227,7 @@ func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 // command renames it back.
 func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	catchUp, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
-	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
+	err = l.with(ctx, "fill catch-up stream of "+g.Group, func(s *session) error {
 		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
 			s.sendRecord([]string{"XADD", catchUp, "NOMKSTREAM"}, rec.ID, rec.Fields)
@@ -242,7 +242,7 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 		}
 		results, _ := replies[len(replies)-1].([]any)
 		if len(results) != len(records)+2 {
-			return protocolError("a transaction has not one result for each command")
+			return protocolError("a transaction returned the wrong number of results")
 		}
 		if err := firstError(results[:len(results)-1]...); err != nil { // RENAME fails if nothing was moved
 			return redisconn.Rejection(s.Op, s.Addr, err.Error())
@@ -258,5 +258,5 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 // not ready, or another process has changed it.
 func (l *Log) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
 	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
-	return query(ctx, l, "return "+g.Group, cmd, redis.Bool)
+	return query(ctx, l, "end catch-up of "+g.Group, cmd, redis.Bool)
 }

@@ -107,7 +107,7 @@ type FormatError struct {
 
 // Error implements error.
 func (e *FormatError) Error() string {
-	return fmt.Sprintf("redislog: %s at %s is %q, not %q: the server belongs to another system; use another server or database", keyspace.VersionKey, e.Addr, e.Value, keyspace.VersionValue)
+	return fmt.Sprintf("Redis key %s at %s is %q instead of %q, so the data belongs to another system; use another server or database", keyspace.VersionKey, e.Addr, e.Value, keyspace.VersionValue)
 }
 
 // Unwrap returns [evtlog.ErrForeignFormat].

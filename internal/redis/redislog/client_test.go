@@ -382,7 +382,7 @@ func TestCertificateForAnotherName(t *testing.T) {
 		"server_name=other&ca=" + cert:       "certificate",
 		"server_name=*&ca=" + cert:           "",
 		"server_name=*&ca=" + otherAuthority: "unknown authority",
-		"server_name=*":                      "needs an authority",
+		"server_name=*":                      "requires a CA certificate",
 	} {
 		cfg := Config{URL: "rediss://localhost:" + port + "?" + query}
 		if wantErr == "" {

@@ -88,7 +88,7 @@ func (g *Group) NextDue(ctx context.Context, delay time.Duration) (next NextDue,
 // the catch-up stream.
 func scanDue(in *redisconn.Scanner, dst []Entry, catchUp string) (entries []Entry, next NextDue) {
 	if in.Length('*') != 4 {
-		in.Fail("the reply about due entries does not have four parts")
+		in.Fail("malformed reply for delayed entries")
 	}
 	entries = scanStreams(in, dst, catchUp)
 	wait := string(takeText(in, in.Length('$')))
@@ -99,7 +99,7 @@ func scanDue(in *redisconn.Scanner, dst []Entry, catchUp string) (entries []Entr
 	}
 	ms, err := strconv.ParseFloat(wait, 64)
 	if err != nil {
-		in.Fail("the time until an entry is due is no number")
+		in.Fail("the remaining delay of an entry is not a number")
 	}
 	next.Exists = true
 	next.Wait = time.Duration(min(ms, float64(maxWait.Milliseconds()))) * time.Millisecond

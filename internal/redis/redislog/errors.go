@@ -63,7 +63,7 @@ type ArgumentError struct {
 
 // Error implements error.
 func (e *ArgumentError) Error() string {
-	return fmt.Sprintf("redislog: %s: %s rejected: %s", e.Op, e.Name, e.Reason)
+	return fmt.Sprintf("invalid %s for %s: %s", e.Name, e.Op, e.Reason)
 }
 
 func badArgument(op, name, reason string) error {

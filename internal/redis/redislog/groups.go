@@ -154,7 +154,7 @@ func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
 }
 
 func (l *Log) noGroup(group string) error {
-	return redisconn.Rejection(l.op("find group "+group), l.client.Addr(), "NOGROUP there is no group "+group)
+	return redisconn.Rejection(l.op("find group "+group), l.client.Addr(), "NOGROUP no such consumer group "+group)
 }
 
 // StartAt is the position at which a new group starts. Create it with [Oldest], [NewAbove] or
@@ -188,7 +188,7 @@ func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error
 		return false, err
 	}
 	if at == (StartAt{}) {
-		return false, badArgument("Create", "start", "say where the group starts: Oldest, NewAbove or AfterID")
+		return false, badArgument("Create", "start", "must be Oldest, NewAbove or AfterID")
 	}
 	archived, err := g.log.PublishedWatermark(ctx)
 	if err != nil {
@@ -303,7 +303,7 @@ func membersOf(members []MemberInfo, reply any) ([]MemberInfo, error) {
 		info := flatMap(item)
 		name, err := redis.String(info["name"], nil)
 		if err != nil {
-			return nil, protocolError("a member has no name")
+			return nil, protocolError("a consumer has no name")
 		}
 		m := MemberInfo{Name: name, Pending: intOr(info["pending"], 0), Idle: -1}
 		if ms := intOr(info["idle"], -1); ms >= 0 {
@@ -346,7 +346,7 @@ type MemberBusyError struct {
 
 // Error implements error.
 func (e *MemberBusyError) Error() string {
-	return fmt.Sprintf("redislog: member %s of group %s on %s still has pending records; stop it, or let another member take them over, and try again", e.Member, e.Group, e.Stream)
+	return fmt.Sprintf("consumer %s of group %s on %s still has pending records; stop the consumer or let another consumer claim the records, and try again", e.Member, e.Group, e.Stream)
 }
 
 // RemoveMember removes a member from the group. Its pending entries that have been idle for minIdle
@@ -364,17 +364,17 @@ func (g *Group) RemoveMember(ctx context.Context, member, successor string, minI
 		}
 	}
 	if successor == member {
-		return 0, badArgument("RemoveMember", "successor", "it is the member that is to be removed")
+		return 0, badArgument("RemoveMember", "successor", "must differ from the consumer that is being removed")
 	}
 	cmd := eval(removeMemberScript, g.log.memberKeys(g.name), g.name, member, successor, millis(minIdle))
 	for again := true; again; {
-		err := g.log.exec(ctx, "remove member "+g.name+"/"+member, cmd, func(reply any) error {
+		err := g.log.exec(ctx, "remove consumer "+g.name+"/"+member, cmd, func(reply any) error {
 			parts, err := redis.Int64s(reply, nil)
 			if err != nil {
-				return protocolError("the script that removes a member has not returned three numbers")
+				return protocolError("malformed reply from the script that removes a consumer")
 			}
 			if len(parts) != 3 {
-				return protocolError("the script that removes a member has not returned three numbers")
+				return protocolError("malformed reply from the script that removes a consumer")
 			}
 			moved += parts[0]
 			again = parts[1] == 1
@@ -446,7 +446,7 @@ func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool
 		return SeekPlan{}, err
 	}
 	if g.log.stream.Adopted() && !info.HasCatchUp { // the move would give it a catch-up stream, and trims would stop waiting
-		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+g.name+"; move it with XGROUP SETID")
+		return SeekPlan{}, badArgument("Seek", "group", "only other Redis clients use "+g.name+"; move it with XGROUP SETID")
 	}
 	top, err := g.log.end(ctx)
 	if err != nil {
@@ -481,7 +481,7 @@ func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err err
 // end returns the newest ID that the stream ever had, even if the stream was deleted after
 // a trim.
 func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
-	err = l.with(ctx, "newest id", func(s *session) error {
+	err = l.with(ctx, "read newest ID of", func(s *session) error {
 		replies, err := s.pipelineAll(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1})
 		if err != nil {
 			return err

@@ -73,7 +73,7 @@ func (g *Group) pending(s *session, cmd command) (entries []PendingEntry, err er
 
 func (g *Group) pendingCommand(after evtid.ID, n int, consumer string, minIdle time.Duration) (command, error) {
 	if n <= 0 {
-		return nil, badArgument("Pending", "n", "it must be positive")
+		return nil, badArgument("Pending", "n", "must be positive")
 	}
 	cmd := command{"XPENDING", g.log.stream.Key(), g.name}
 	if minIdle > 0 {

@@ -42,7 +42,7 @@ func topOf(reply any) (evtid.ID, error) {
 // A page with at least two records may end early at 2 MiB, and exceeds 4 MiB by at most one record.
 func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, watermark evtid.ID, err error) {
 	if n <= 0 {
-		return nil, watermark, badArgument("Page", "n", "it must be positive")
+		return nil, watermark, badArgument("Page", "n", "must be positive")
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: lowerBound(after), to: to.Entry(), n: n,
@@ -57,7 +57,7 @@ func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlo
 // PageBefore is like [Log.Page], but returns the newest records of the range first.
 func (l *Log) PageBefore(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, err error) {
 	if n <= 0 {
-		return nil, badArgument("PageBefore", "n", "it must be positive")
+		return nil, badArgument("PageBefore", "n", "must be positive")
 	}
 	got, err := l.readRange(ctx, rangeQuery{command: "XREVRANGE", from: to.Entry(), to: lowerBound(after), n: n})
 	return got.records, err

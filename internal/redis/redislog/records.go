@@ -33,7 +33,7 @@ type Entry struct {
 func idAtOrBelow(entry string) (evtid.ID, error) {
 	ms, tail, ok := cutPosition(entry)
 	if !ok {
-		return evtid.ID{}, protocolError("an entry's id is not one")
+		return evtid.ID{}, protocolError("malformed entry ID")
 	}
 	return evtid.AtOrBelow(ms, tail), nil
 }
@@ -138,7 +138,7 @@ func scanReceipt(in *redisconn.Scanner, id evtid.ID) {
 	var buf [24]byte
 	want := id.AppendEntry(buf[:0])
 	if in.Length('$') != len(want) || !bytes.Equal(takeText(in, len(want)), want) {
-		in.Fail("the reply to the append of " + id.Entry() + " is not that id")
+		in.Fail("the reply to the append of " + id.Entry() + " contains a different ID")
 	}
 }
 
@@ -152,7 +152,7 @@ func takeText(in *redisconn.Scanner, n int) []byte {
 func scanStreams(in *redisconn.Scanner, dst []Entry, catchUp string) []Entry {
 	for streams := in.Length('*'); streams > 0 && in.Err() == nil; streams-- {
 		if in.Length('*') != 2 {
-			in.Fail("a stream's part is not a pair of key and entries")
+			in.Fail("expected a pair of stream key and entries")
 		}
 		isCatchUp := string(takeText(in, in.Length('$'))) == catchUp
 		for n := in.Length('*'); n > 0 && in.Err() == nil; n-- {
@@ -169,7 +169,7 @@ func scanStreams(in *redisconn.Scanner, dst []Entry, catchUp string) []Entry {
 // scanEntry scans "[id, [name, value, …]]".
 func scanEntry(in *redisconn.Scanner) (e Entry) {
 	if in.Length('*') != 2 {
-		in.Fail("an entry is not a pair of id and body")
+		in.Fail("expected a pair of entry ID and body")
 	}
 	position := takeText(in, in.Length('$'))
 	id, err := evtid.ParseEntry(position)
@@ -178,11 +178,11 @@ func scanEntry(in *redisconn.Scanner) (e Entry) {
 	if errors.Is(err, evtid.ErrOverflow) {
 		e.Raw = string(position)
 	} else if !isValid {
-		in.Fail("an entry id is malformed")
+		in.Fail("malformed entry ID")
 	}
 	n := in.Length('*')
 	if n%2 == 1 {
-		in.Fail("an entry's body is not pairs of name and value")
+		in.Fail("expected pairs of field name and value")
 	}
 	offsets := make([]int, 0, 64) // start and end of each name and value
 	for i := 0; i < n && in.Err() == nil; i++ {

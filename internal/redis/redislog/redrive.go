@@ -59,7 +59,7 @@ func (l *Log) redriveKeys(group string) redriveKeySet {
 
 func (g *Group) changeRedrive(ctx context.Context, item, op string, args ...any) (bool, error) {
 	cmd := append(eval(redriveScript, g.log.redriveKeys(g.name).list(), g.name+redriveSuffix, item, op), args...)
-	return query(ctx, g.log, op+" retried letter of "+g.name, cmd, redis.Bool)
+	return query(ctx, g.log, op+" retried dead letter of "+g.name, cmd, redis.Bool)
 }
 
 // AddRedrive queues the record of a dead letter. ok is false if the queue already holds maxBytes.
@@ -89,13 +89,13 @@ func (g *Group) Redrives(ctx context.Context, skip map[string]bool, n int) ([]Re
 
 // redriveItems lists the items up to an index; -1 is the last.
 func (g *Group) redriveItems(ctx context.Context, last int) ([]string, error) {
-	return query(ctx, g.log, "list retried letters of "+g.name, command{"ZRANGE", g.log.redriveKeys(g.name).queue, 0, last}, redis.Strings)
+	return query(ctx, g.log, "list retried dead letters of "+g.name, command{"ZRANGE", g.log.redriveKeys(g.name).queue, 0, last}, redis.Strings)
 }
 
 // redriveItemsOf lists the items of one record. It has several if more than one of its letters was retried.
 func (g *Group) redriveItemsOf(ctx context.Context, id evtid.ID) ([]string, error) {
 	cmd := command{"ZRANGEBYLEX", g.log.redriveKeys(g.name).queue, "[" + id.String(), "(" + id.String() + "~"}
-	return query(ctx, g.log, "find retried letters of "+g.name, cmd, redis.Strings)
+	return query(ctx, g.log, "find retried dead letters of "+g.name, cmd, redis.Strings)
 }
 
 // RedrivesOf returns the items of one record.
@@ -114,7 +114,7 @@ const redrivesPerPage = 100
 // first.
 func (g *Group) AttemptedRedrives(ctx context.Context) iter.Seq2[[]Redrive, error] {
 	return func(yield func([]Redrive, error) bool) {
-		fields, err := query(ctx, g.log, "list retried letters of "+g.name, command{"HKEYS", g.log.redriveKeys(g.name).bodies}, redis.Strings)
+		fields, err := query(ctx, g.log, "list retried dead letters of "+g.name, command{"HKEYS", g.log.redriveKeys(g.name).bodies}, redis.Strings)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -143,7 +143,7 @@ func (g *Group) MissingRedrives(ctx context.Context, items []string) (missing []
 	for _, item := range items {
 		cmds = append(cmds, command{"HSTRLEN", g.log.redriveKeys(g.name).bodies, item})
 	}
-	err = g.log.with(ctx, "check retried letters of "+g.name, func(s *session) error {
+	err = g.log.with(ctx, "check retried dead letters of "+g.name, func(s *session) error {
 		sizes, err := s.pipelineAll(cmds...)
 		if err != nil {
 			return err
@@ -167,7 +167,7 @@ func (g *Group) loadRedrives(ctx context.Context, items []string) (page []Redriv
 	for _, item := range items {
 		cmd = append(cmd, item, item+":attempts")
 	}
-	values, err := query(ctx, g.log, "read retried letters of "+g.name, cmd, redis.ByteSlices)
+	values, err := query(ctx, g.log, "read retried dead letters of "+g.name, cmd, redis.ByteSlices)
 	for i := 0; i < len(values)/2 && err == nil; i++ {
 		if body := values[2*i]; body != nil {
 			r := Redrive{Item: items[i], Attempts: int(intOr(values[2*i+1], 0))}
@@ -228,7 +228,7 @@ func unpackRecord(b []byte) (r evtlog.Record, err error) {
 	for at := evtid.Len; at < len(b); {
 		size, n := binary.Uvarint(b[at:])
 		if n <= 0 || size > uint64(len(b)-at-n) {
-			return r, protocolError("the record of a retried letter is damaged")
+			return r, protocolError("the record of a retried dead letter is corrupt")
 		}
 		offsets = append(offsets, at+n, at+n+int(size))
 		at += n + int(size)

@@ -40,7 +40,7 @@ func entryID(text string) (id evtid.ID, raw string, err error) {
 		return evtid.ID{}, text, nil
 	}
 	if err != nil {
-		return evtid.ID{}, "", protocolError("an entry's id is not one")
+		return evtid.ID{}, "", protocolError("malformed entry ID")
 	}
 	return id, "", nil
 }

@@ -166,13 +166,13 @@ func warnings(i ServerInfo) []string {
 		bad  bool
 		text string
 	}{
-		{i.Version == "" && !i.InProcess, "the server does not report its version: check that it is Redis 7.0.5 or later, or Valkey"},
-		{i.Role == "slave", "the server is a replica: appends are rejected there, point the URL at the primary"},
-		{i.AppendOnly == "no" && i.Save == "", "nothing is persisted: a restart of the server loses what is not archived; set appendonly yes"},
-		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts whole streams with their groups: set noeviction", i.MaxMemoryPolicy)},
-		{strings.HasPrefix(i.MaxMemoryPolicy, "volatile-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts leases, and two members may then hold one name: set noeviction", i.MaxMemoryPolicy)},
-		{i.NodeBytes > 0 && i.NodeBytes < minNodeBytes, fmt.Sprintf("stream-node-max-bytes %d is too small and can abort the server: set 4096 or more", i.NodeBytes)},
-		{i.NodeEntries > 0 && i.NodeEntries < minNodeEntries, fmt.Sprintf("stream-node-max-entries %d makes streams slow and large: set 100", i.NodeEntries)},
+		{i.Version == "" && !i.InProcess, "the server does not report its version; check that it is Redis 7.0.5 or later, or Valkey"},
+		{i.Role == "slave", "the server is a replica and rejects appends; point the URL at the primary"},
+		{i.AppendOnly == "no" && i.Save == "", "persistence is disabled, so a Redis restart loses all unarchived records; set appendonly yes"},
+		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s can evict whole streams and their groups; set noeviction", i.MaxMemoryPolicy)},
+		{strings.HasPrefix(i.MaxMemoryPolicy, "volatile-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s can evict leases, which lets two consumers use the same name; set noeviction", i.MaxMemoryPolicy)},
+		{i.NodeBytes > 0 && i.NodeBytes < minNodeBytes, fmt.Sprintf("stream-node-max-bytes %d is too small and can crash the server; set 4096 or more", i.NodeBytes)},
+		{i.NodeEntries > 0 && i.NodeEntries < minNodeEntries, fmt.Sprintf("stream-node-max-entries %d makes streams slow and large; set 100", i.NodeEntries)},
 	} {
 		if row.bad {
 			list = append(list, row.text)

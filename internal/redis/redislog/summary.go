@@ -156,7 +156,7 @@ func (s *Summary) scanEntries(in *redisconn.Scanner) {
 		return
 	}
 	if n != 1 || in.Length('*') != 2 {
-		in.Fail("XINFO STREAM has not returned one entry")
+		in.Fail("XINFO STREAM did not return exactly one entry")
 	}
 	s.First = scanPosition(in)
 	in.Raw()
@@ -181,7 +181,7 @@ func (s *Summary) addCounter(reply []byte) {
 func scanPosition(in *redisconn.Scanner) evtid.ID {
 	id, err := idAtOrBelow(string(in.Bytes()))
 	if err != nil {
-		in.Fail("an entry's id is not one")
+		in.Fail("malformed entry ID")
 	}
 	return id
 }

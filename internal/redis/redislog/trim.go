@@ -81,9 +81,9 @@ type WatermarkError struct {
 // Error implements error.
 func (e *WatermarkError) Error() string {
 	if e.Expected == "" {
-		return fmt.Sprintf("redislog: %s is archived through %s by another program, so it is not trimmed here; give this process the archive, or delete the key %s if there is no archive any more", e.Stream, e.Published, e.Stream.Archived())
+		return fmt.Sprintf("another process has archived %s through %s, so trimming requires the archive; configure the archive in this process, or delete the Redis key %s if the archive no longer exists", e.Stream, e.Published, e.Stream.Archived())
 	}
-	return fmt.Sprintf("redislog: %s was archived through %s, but redis says %q: another process archives it, or redis came back with older data; compare them and try again", e.Stream, e.Expected, e.Published)
+	return fmt.Sprintf("%s was archived through %s, but the watermark in Redis is %q: another process is archiving the stream, or Redis restarted with older data; run evtlog doctor, and try again", e.Stream, e.Expected, e.Published)
 }
 
 // TrimThrough removes all entries at or below through. It works at Redis's memory limit.
@@ -132,7 +132,7 @@ func (l *Log) TrimErased(ctx context.Context, ids []evtid.ID, archived evtid.ID)
 
 func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitForGroups bool) (TrimResult, error) {
 	if through.IsZero() || !archived.IsZero() && archived.Less(through) {
-		return TrimResult{}, badArgument("TrimThrough", "through", "it is the zero id, or above the archive's watermark")
+		return TrimResult{}, badArgument("TrimThrough", "through", "must not be zero or above the archive's watermark")
 	}
 	held, err := l.findObstacle(ctx, through, !archived.IsZero(), waitForGroups)
 	if err != nil {
@@ -173,11 +173,11 @@ func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGr
 func (r *TrimResult) add(stream evtlog.StreamName, archived string, reply any) (again bool, err error) {
 	list, _ := reply.([]any)
 	if len(list) < 3 {
-		return false, protocolError("the trim script has not returned a state, a number and an id")
+		return false, protocolError("malformed reply from the trim script")
 	}
 	texts, err := redis.Strings(list[2:], nil)
 	if err != nil {
-		return false, protocolError("the trim script has not returned a state, a number and an id")
+		return false, protocolError("malformed reply from the trim script")
 	}
 	switch intOr(list[0], 0) {
 	case -1:
@@ -245,11 +245,11 @@ type HeldError struct {
 func (e *HeldError) Error() string {
 	switch {
 	case e.Entry == "":
-		return fmt.Sprintf("the trim of %s waits for the group %q of another program, which has not finished the record %s; let it catch up, or remove it with XGROUP DESTROY if it is not used", e.Stream, e.Group, e.Oldest.Entry())
+		return fmt.Sprintf("trimming of %s is blocked: group %q of another Redis client has not finished record %s; let the group catch up, or remove it with XGROUP DESTROY if it is unused", e.Stream, e.Group, e.Oldest.Entry())
 	case LessEntry(e.Entry, firstEntry):
-		return fmt.Sprintf("%[1]s has records from before 2024, which cannot be archived; save them with XRANGE %[1]s - (%[2]s and remove them with XTRIM %[1]s MINID %[2]s", e.Stream, firstEntry)
+		return fmt.Sprintf("%[1]s contains records from before 2024, which cannot be archived; save them with XRANGE %[1]s - (%[2]s and remove them with XTRIM %[1]s MINID %[2]s", e.Stream, firstEntry)
 	}
-	return fmt.Sprintf("the trim of %[1]s waits at the record %[2]s, which cannot be archived because its size or its id is too large; save it, and remove it with XDEL %[1]s %[2]s", e.Stream, e.Entry)
+	return fmt.Sprintf("trimming of %[1]s is blocked: record %[2]s cannot be archived, because its size or ID is too large; save the record, and remove it with XDEL %[1]s %[2]s", e.Stream, e.Entry)
 }
 
 // findObstacle returns the first reason why the stream cannot be trimmed up to through, or nil.

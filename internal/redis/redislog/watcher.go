@@ -73,18 +73,18 @@ func (w *Watcher) Wait(ctx context.Context, streams []Watched, block time.Durati
 func scanWait(in *redisconn.Scanner, streams []Watched) {
 	for pairs := in.Length('*'); pairs > 0 && in.Err() == nil; pairs-- {
 		if in.Length('*') != 2 {
-			in.Fail("a stream's part is not a pair of key and entries")
+			in.Fail("expected a pair of stream key and entries")
 		}
 		key := string(takeText(in, in.Length('$')))
 		i := slices.IndexFunc(streams, func(s Watched) bool { return s.Log.stream.Key() == key })
 		if i < 0 {
-			in.Fail("a stream that was not asked for")
+			in.Fail("the reply contains a stream that was not requested")
 			return
 		}
 		streams[i].Appended = true // Redis 7.0 also ends the wait for an entry that is gone by then
 		for n := in.Length('*'); n > 0 && in.Err() == nil; n-- {
 			if in.Length('*') != 2 {
-				in.Fail("an entry is not a pair of id and body")
+				in.Fail("expected a pair of entry ID and body")
 			}
 			streams[i].After = string(takeText(in, in.Length('$')))
 			in.Raw()

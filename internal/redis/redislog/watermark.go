@@ -138,7 +138,7 @@ func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positi
 		}
 		list, _ := reply.([]any)
 		if len(list) == 0 {
-			return rewindDone, nil, protocolError("the rewind script has not returned a state")
+			return rewindDone, nil, protocolError("malformed reply from the rewind script")
 		}
 		if state := rewindState(intOr(list[0], 0)); state != rewindUnfinished {
 			skipped, err = stringsOf(list[1:])
@@ -192,7 +192,7 @@ func (r *Batch) readServer(info any, err error) error {
 // limited like that of a Page.
 func (l *Log) ReadBatch(ctx context.Context, after evtid.ID, n int) (batch Batch, err error) {
 	if n <= 0 {
-		return batch, badArgument("ReadBatch", "n", "it must be positive")
+		return batch, badArgument("ReadBatch", "n", "must be positive")
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: "(" + positionOf(after), to: "+", n: n,
@@ -211,7 +211,7 @@ func (l *Log) ReadBatch(ctx context.Context, after evtid.ID, n int) (batch Batch
 // the batch was read. The caller must then call [Log.Compare].
 func (l *Log) Publish(ctx context.Context, batch Batch, prev, w evtid.ID) (published bool, err error) {
 	if !prev.Less(w) {
-		return false, badArgument("Publish", "w", "it is not above the watermark before")
+		return false, badArgument("Publish", "w", "must be above the previous watermark")
 	}
 	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), RewindMarkKey(l.stream), IdempotencyRestoredKey(l.stream), IdempotencyArchivedKey(l.stream)}
 	cmd := eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), batch.server, positionOf(batch.newest()), idsWithIdempotencyTag(batch.Records))

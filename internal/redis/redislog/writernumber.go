@@ -24,7 +24,7 @@ const (
 // ErrNoWriterNumber is returned if all 1,024 writer numbers of the server are taken. A number is
 // free again 30 seconds after a crash of its process, so try again
 // later, or let fewer processes append.
-var ErrNoWriterNumber = errors.New("no writer number is free")
+var ErrNoWriterNumber = errors.New("all writer numbers are in use")
 
 // WriterNumber is a process's lease on a number from 0 to evtid.MaxNode. The number is part of
 // every ID that the process generates, so two processes never generate the same ID. Redis stores
@@ -84,7 +84,7 @@ func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
 	cmd := command{writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode + 1, length.Milliseconds(), number, last}
 	return n.c.with(ctx, keyspace.VersionKey, "take a writer number", cmd.then(func(reply any) error {
 		if reply == nil {
-			return fmt.Errorf("redislog: %w at %s", ErrNoWriterNumber, n.c.Addr())
+			return fmt.Errorf("%w in Redis at %s", ErrNoWriterNumber, n.c.Addr())
 		}
 		var t numberLease
 		if err := scan(reply, &t.number, &t.last, &t.first); err != nil {

@@ -168,7 +168,7 @@ func (d *Detector) Postponed() bool { return d.postponed }
 // each range of lost records. If Check fails, the next call still finds the same losses.
 func (d *Detector) Check(ctx context.Context) error {
 	if err := d.check(ctx); err != nil && !errors.Is(err, errPostponed) {
-		return fmt.Errorf("check for lost records in %s: %w", d.name, err)
+		return fmt.Errorf("cannot check %s for lost records: %w", d.name, err)
 	}
 	return nil
 }
@@ -403,7 +403,7 @@ func (d *Detector) report(g idRange) {
 	}
 	d.observer.Emit(notice.Lost{
 		Stream: d.name, After: g.after, To: g.to, Uncertain: d.archive == nil,
-		Reason: "redis does not have these records any more, and they are not known to be archived: a failover or restart lost them, or another program removed them",
+		Reason: "no longer in Redis and not known to be archived: lost in a failover or restart, or removed by another Redis client",
 	})
 }
 

@@ -86,7 +86,7 @@ func (e *Evictor) cycle(ctx context.Context) (delay time.Duration, err error) {
 	errs := []error{p.err}
 	for _, s := range evicted {
 		if err := e.evictOlderHalf(ctx, s); err != nil {
-			errs = append(errs, fmt.Errorf("evict archived records of %s: %w", s.Stream, err))
+			errs = append(errs, fmt.Errorf("cannot evict archived records of %s: %w", s.Stream, err))
 		}
 	}
 	errs = append(errs, e.evictCatchUp(ctx, memory.CatchUp))
@@ -158,7 +158,7 @@ func (e *Evictor) evictCatchUp(ctx context.Context, streams []redislog.StreamMem
 	var errs []error
 	for _, s := range streams {
 		if err := e.evictCopies(ctx, s, bytes > limit.catchUp()); err != nil {
-			errs = append(errs, fmt.Errorf("evict records from the catch-up stream of group %s of %s: %w", s.Group, s.Stream, err))
+			errs = append(errs, fmt.Errorf("cannot evict records from the catch-up stream of group %s of %s: %w", s.Group, s.Stream, err))
 		}
 	}
 	e.lastCatchUpEviction = time.Now()

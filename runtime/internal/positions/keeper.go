@@ -24,7 +24,7 @@ import (
 const replyTimeout = 6 * time.Second
 
 // errRetrySync makes sync start over, because Redis or the archive has changed since it was read.
-var errRetrySync = errors.New("the positions have changed meanwhile")
+var errRetrySync = errors.New("the group positions changed concurrently")
 
 // Config configures a [Keeper]. All fields but Observer must be set.
 type Config struct {
@@ -86,7 +86,7 @@ func (k *Keeper) ensureEpoch(ctx context.Context, group string) (string, error) 
 	}
 	got, err := k.sync(ctx, restoreOnly)
 	if err != nil {
-		return "", fmt.Errorf("positions: redis may have lost the groups of %s, and they are not restored from the archive yet: %w", k.cfg.Stream, err)
+		return "", fmt.Errorf("Redis may have lost the groups of %s, and they have not been restored from the archive yet: %w", k.cfg.Stream, err)
 	}
 	return got.epoch, nil
 }
@@ -108,7 +108,7 @@ func (k *Keeper) StoreUnchanged(ctx context.Context) error {
 func (k *Keeper) store(ctx context.Context, mode syncMode) (syncResult, error) {
 	got, err := k.sync(ctx, mode)
 	if err != nil {
-		return got, fmt.Errorf("positions: the positions of the groups of %s are not stored in the archive yet: %w", k.cfg.Stream, err)
+		return got, fmt.Errorf("cannot archive the group positions of %s: %w", k.cfg.Stream, err)
 	}
 	return got, nil
 }
@@ -126,7 +126,7 @@ func (k *Keeper) Change(ctx context.Context, group string, change func() error) 
 		}
 		got, err := k.store(ctx, storeChanges)
 		if err != nil {
-			return fmt.Errorf("the group %s has changed in redis only, so a loss of redis would undo that until the archive is back: %w", group, err)
+			return fmt.Errorf("group %s was changed in Redis only, and the change will be undone if Redis loses its data before the archive recovers: %w", group, err)
 		}
 		if got.epoch == epoch {
 			return nil
@@ -353,7 +353,7 @@ func (k *Keeper) checkArchive(ctx context.Context, published evtid.ID) error {
 		return err
 	}
 	if watermark.Less(published) {
-		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the right archive", watermark, published)
+		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the correct archive", watermark, published)
 	}
 	return nil
 }

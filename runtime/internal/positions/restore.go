@@ -232,7 +232,7 @@ func (u *unfinishedRecords) skipGap(group string, batch []redislog.Unfinished, g
 		if id := batch[0].ID; gap.After.Less(id) {
 			u.lost = append(u.lost, notice.Lost{
 				Stream: u.stream, Group: group, After: id.Prev(), To: id,
-				Reason: "redis has lost it before the group had finished it, and the archive has deleted it",
+				Reason: "lost by Redis and deleted from the archive before the group finished them",
 			})
 		}
 		batch = batch[1:]

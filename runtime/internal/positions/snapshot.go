@@ -88,7 +88,7 @@ func (s snapshot) encode(first evtid.ID) (records []evtlog.Record, err error) {
 		}
 		noProgress := part.countUnfinished() == 0 && rest.countUnfinished() > 0
 		if len(text) > maxSnapshotBytes || noProgress {
-			return nil, fmt.Errorf("the positions of %d groups exceed the %d bytes of a record; delete unused groups", len(s.Groups), maxSnapshotBytes)
+			return nil, fmt.Errorf("the positions of %d groups exceed the limit of %d bytes; delete unused groups", len(s.Groups), maxSnapshotBytes)
 		}
 		fields := []evtlog.Field{evtlog.F(snapshotField, string(text))}
 		if id != first {
@@ -144,7 +144,7 @@ func decodeSnapshot(records []evtlog.Record) (s snapshot, err error) {
 		part := snapshot{id: r.ID}
 		text, _ := r.Get(snapshotField)
 		if err := json.Unmarshal([]byte(text), &part); err != nil {
-			return snapshot{}, fmt.Errorf("record %s is not a snapshot of positions: %w", r.ID, err)
+			return snapshot{}, fmt.Errorf("record %s is not a valid snapshot of group positions: %w", r.ID, err)
 		}
 		for group, at := range part.Groups {
 			at.Unfinished = append(s.Groups[group].Unfinished, at.Unfinished...)
