@@ -180,19 +180,19 @@ type Report struct {
 var (
 	// ErrConflict means that a stream's watermark was not what the caller expected. Use [errors.As]
 	// with a [*ConflictError] to obtain the actual watermark.
-	ErrConflict = errors.New("archive watermark has moved")
+	ErrConflict = errors.New("archive watermark has changed")
 	// ErrRejected means that the arguments of a call are invalid, for example because records are
 	// out of order or too large. Nothing has changed, and retrying will not help.
-	ErrRejected = errors.New("append to the archive rejected")
+	ErrRejected = errors.New("archive rejected the request")
 	// ErrBehind means that the context ended while a read was waiting for the archive to reach
 	// [Range.AtLeast]. The read can be retried.
-	ErrBehind = errors.New("archive is behind")
+	ErrBehind = errors.New("archive has not caught up")
 	// ErrCorrupt means that stored data failed a checksum or consistency check. Restore the damaged
 	// file or object from a backup.
 	ErrCorrupt = errors.New("archive is corrupt")
 	// ErrLocked means that an archive file cannot be opened because another process has it open.
 	// Stop that process and try again.
-	ErrLocked = errors.New("archive is locked by another process")
+	ErrLocked = errors.New("locked by another process")
 )
 
 // ConflictError is returned by [Archive.Append] if prev is not the stream's watermark (the ID of
@@ -210,7 +210,7 @@ type ConflictError struct {
 
 // Error implements error.
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("archive: append to %s rejected: expected watermark %q but it is %q; append what lies above it", e.Stream, e.Prev, e.Watermark)
+	return fmt.Sprintf("cannot append to the archive of %s: expected watermark %q, found %q; append only the records after the current watermark", e.Stream, e.Prev, e.Watermark)
 }
 
 // Unwrap returns [ErrConflict].
@@ -275,7 +275,7 @@ type FloorError struct {
 
 // Error implements error.
 func (e *FloorError) Error() string {
-	return fmt.Sprintf("archive: %s: the records up to %s were moved to a bucket; read with that bucket, or begin after them", e.Stream, e.Dropped)
+	return fmt.Sprintf("records of %s up to %s were moved to a bucket; configure that bucket, or start reading after that ID", e.Stream, e.Dropped)
 }
 
 // Unwrap returns [evtlog.ErrUnreachable].

@@ -154,7 +154,7 @@ func (a *Archive) holeError(ctx context.Context, stream evtlog.StreamName, r arc
 // the bucket.
 func missingSegmentError(stream evtlog.StreamName, after, to evtid.ID) error {
 	return &evtlog.UnreachableError{Stream: stream, After: after, To: to,
-		Reason: "their object is not in the bucket; connect the right bucket, put the object back, or accept the loss with evtlog restore"}
+		Reason: `their Parquet object is not in the bucket; use the correct bucket, put the object back, or accept the loss with "evtlog restore"`}
 }
 
 // put writes records as the new content of s. It fails with objectstore.ErrChanged if the object

@@ -77,8 +77,8 @@ func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) e
 	if len(list) > 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the archive has uploaded %s before, and this bucket has no object of it; "+
-		"give the bucket that your programs use, or if this is the one, let one of them upload first", evtlog.ErrUnreachable, stream)
+	return fmt.Errorf("%w: the bucket contains no objects of %s, although the archive has uploaded some; "+
+		"specify the bucket that your programs use (if this is that bucket, wait for their next upload)", evtlog.ErrUnreachable, stream)
 }
 
 // removeAll removes the records that match q from every segment that overlaps spans. It starts with

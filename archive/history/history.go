@@ -98,11 +98,11 @@ var _ tier.BucketArchive = (*Archive)(nil)
 // is unavailable. Call [Archive.Check] to test the bucket.
 func New(a archive.Archive, cfg Config) (*Archive, error) {
 	if cfg.UploadEvery < 0 || cfg.Local < 0 {
-		return nil, fmt.Errorf("history: UploadEvery is %s and Local is %s; neither may be negative", cfg.UploadEvery, cfg.Local)
+		return nil, fmt.Errorf("invalid history configuration: UploadEvery (%s) and Local (%s) must not be negative", cfg.UploadEvery, cfg.Local)
 	}
 	store, err := objectstore.Open(cfg.Bucket)
 	if err != nil {
-		return nil, fmt.Errorf("history: Bucket: %w", err)
+		return nil, fmt.Errorf("invalid bucket: %w", err)
 	}
 	cfg.UploadEvery = cmp.Or(cfg.UploadEvery, 10*time.Minute)
 	cfg.Local = cmp.Or(cfg.Local, 24*time.Hour)
@@ -140,7 +140,7 @@ func (a *Archive) wrap(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("history: bucket %s: %w", redact.URLs(a.cfg.Bucket), err)
+	return fmt.Errorf("bucket %s: %w", redact.URLs(a.cfg.Bucket), err)
 }
 
 // withFloor calls f with the stream's current floor. If f fails and a concurrent change to an
@@ -196,9 +196,9 @@ func checkOwner(s openSegment, f archive.Floor) error {
 	if s.Owner == f.Owner {
 		return nil
 	}
-	remedy := "connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one"
+	remedy := "use the correct bucket or another prefix (to replace the other archive, restore into an empty archive)"
 	if f.Owner == 0 {
-		remedy = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog restore"
+		remedy = `use another prefix (only if the other archive is lost and this one replaces it, run "evtlog restore")`
 	}
 	return &wrongOwnerError{name: s.Name, remedy: remedy}
 }
@@ -206,6 +206,8 @@ func checkOwner(s openSegment, f archive.Floor) error {
 // wrongOwnerError reports a segment that belongs to another archive.
 type wrongOwnerError struct{ name, remedy string }
 
-func (e *wrongOwnerError) Error() string { return e.name + " is another archive's; " + e.remedy }
+func (e *wrongOwnerError) Error() string {
+	return "object " + e.name + " belongs to a different archive; " + e.remedy
+}
 
 func (e *wrongOwnerError) Unwrap() error { return evtlog.ErrUnreachable }

@@ -384,7 +384,7 @@ func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
 	must(other.Append(w.ctx, stream, evtid.ID{}, archivetest.Records(1, 5)))
 	w.wantError(other.Upload(w.ctx, stream), "another prefix")
 	_, err := other.Restore(w.ctx, stream)
-	w.wantError(err, "restore into an empty one")
+	w.wantError(err, "restore into an empty archive")
 
 	// An empty archive that was started before its restore.
 	w.Archive = w.newArchive(archivetest.NewMemory())
@@ -394,7 +394,7 @@ func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
 	check(w.Upload(w.ctx, stream))
 	w.checkAll()
 
-	w.wantError(must(New(w.local, Config{Bucket: t.TempDir()})).Upload(w.ctx, stream), "connect the right bucket")
+	w.wantError(must(New(w.local, Config{Bucket: t.TempDir()})).Upload(w.ctx, stream), "use the correct bucket")
 }
 
 func TestDirectoryBucketSupportsLongStreamNames(t *testing.T) {
@@ -422,9 +422,9 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 	check(other.Upload(s.ctx, stream))
 	empty := must(New(s.local, Config{Bucket: t.TempDir()}))
 	for text, a := range map[string]archive.Archive{
-		"no bucket is configured": s.local,
-		"does not contain them":   empty,
-		"another archive's":       must(New(s.local, Config{Bucket: other.cfg.Bucket})),
+		"no bucket is configured":        s.local,
+		"does not contain them":          empty,
+		"belongs to a different archive": must(New(s.local, Config{Bucket: other.cfg.Bucket})),
 	} {
 		_, err := s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a})
 		if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), text) {
@@ -450,7 +450,7 @@ func TestSecondArchiveCannotModifyObjects(t *testing.T) {
 		"it had another bucket": func(w *fixture) {
 			check(must(New(w.local, Config{Bucket: w.t.TempDir()})).uploadAndDrop(w.ctx, stream, id(140), evtid.ID{}))
 			_, err := w.Restore(w.ctx, stream)
-			w.wantError(err, "restore into an empty one")
+			w.wantError(err, "restore into an empty archive")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -462,9 +462,9 @@ func TestSecondArchiveCannotModifyObjects(t *testing.T) {
 			prepare(second)
 			objects, dropped := must(w.listAll(w.ctx, stream)), second.floor().Dropped
 
-			w.wantError(second.Upload(w.ctx, stream), "another archive's")
+			w.wantError(second.Upload(w.ctx, stream), "belongs to a different archive")
 			_, err := second.Erase(w.ctx, stream, "k3")
-			w.wantError(err, "another archive's")
+			w.wantError(err, "belongs to a different archive")
 			if !slices.Equal(objects, must(w.listAll(w.ctx, stream))) || second.floor().Dropped != dropped {
 				t.Fatal("objects have changed, or records were dropped")
 			}
@@ -483,7 +483,7 @@ func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
 	wrong := must(New(w.local, Config{Bucket: t.TempDir()}))
 	for _, keys := range [][]string{{"k3"}, nil} { // a deletion checks its bucket without keys
 		_, err := wrong.Erase(w.ctx, stream, keys...)
-		w.wantError(err, "give the bucket that your programs use")
+		w.wantError(err, "specify the bucket that your programs use")
 	}
 	if len(must(wrong.listAll(w.ctx, stream))) > 0 || !w.floor().Dropped.IsZero() {
 		t.Fatal("records have moved to the wrong bucket")

@@ -108,7 +108,7 @@ func (a *Archive) restoredEnd(ctx context.Context, stream evtlog.StreamName, f a
 		return last, err
 	}
 	if !id.IsZero() {
-		return last, fmt.Errorf("%s ends at %s there, and the archive has %s but not that record: it is an older or another archive; restore into an empty one", stream, last, id)
+		return last, fmt.Errorf("wrong or outdated archive: the bucket's last record of %s is %s, but the archive contains %s and not that record; restore into an empty archive", stream, last, id)
 	}
 	return last, nil
 }

@@ -343,10 +343,10 @@ func TestDeleteRejectsTheWrongBucket(t *testing.T) {
 	}
 	s.openStream()
 	s.append(5)
-	s.wantError(deleteWith(other.cfg.Bucket), "another archive's")
+	s.wantError(deleteWith(other.cfg.Bucket), "belongs to a different archive")
 	check(s.moveToBucket(evtid.Max))
-	s.wantError(deleteWith(other.cfg.Bucket), "connect the right bucket")
-	s.wantError(deleteWith(t.TempDir()), "connect the right bucket")
+	s.wantError(deleteWith(other.cfg.Bucket), "use the correct bucket")
+	s.wantError(deleteWith(t.TempDir()), "use the correct bucket")
 	other.checkAll()
 	s.checkAll()
 }

@@ -163,7 +163,7 @@ func TestLaggingGroupWaitsForCorrectBucket(t *testing.T) {
 		t.Errorf("the group got %v", d.Record)
 		return nil
 	}, runtime.ConsumerConfig{}))
-	s.waitDegraded("catchup", "another archive's")
+	s.waitDegraded("catchup", "belongs to a different archive")
 	check(c.Stop(s.ctx))
 	check(s.orders.Close(s.ctx))
 	s.openStream()

@@ -113,7 +113,7 @@ func (a *Archive) uploadThrough(ctx context.Context, stream evtlog.StreamName, f
 		case err != nil:
 			return err
 		case !ok:
-			return fmt.Errorf("%s ends at %s, which the archive does not have; if it is an older copy, run evtlog restore into an empty one; if two copies are in use, stop one", s.Name, s.Last)
+			return fmt.Errorf(`object %s ends at record %s, which is not in the archive; if the archive is outdated, run "evtlog restore" into an empty archive, and if two copies of it are running, stop one`, s.Name, s.Last)
 		case !s.Last.Less(w):
 			return nil
 		case f.Owner == 0:

@@ -58,20 +58,20 @@ type access struct {
 func (a access) check(call string, conn *tls.ConnectionState, authorization string) error {
 	n, ok := requiredAccess[call]
 	if !ok {
-		return fmt.Errorf("replica: %w: %s is not a call of the archive", replicaapi.ErrDenied, call)
+		return fmt.Errorf("%w: unknown archive call %s", replicaapi.ErrDenied, call)
 	}
 	if a.nodes != nil && (conn == nil || len(conn.VerifiedChains) == 0) {
-		return fmt.Errorf("replica: %w: this call needs a client certificate", replicaapi.ErrDenied)
+		return fmt.Errorf("%w: a client certificate is required", replicaapi.ErrDenied)
 	}
 	if n == nodeAccess && a.nodes != nil && !isNode(conn, a.nodes) {
-		return fmt.Errorf("replica: %w: this call is for nodes, and %q is not a node's certificate", replicaapi.ErrDenied, conn.PeerCertificates[0].Subject.CommonName)
+		return fmt.Errorf("%w: this call requires a node certificate, and %q is not one", replicaapi.ErrDenied, conn.PeerCertificates[0].Subject.CommonName)
 	}
 	admin := cmp.Or(a.admin, a.token)
 	switch {
 	case n == appendAccess && a.token != "" && !hasToken(authorization, a.token) && !hasToken(authorization, admin):
-		return fmt.Errorf("replica: %w: an append or a drop needs the cluster's token", replicaapi.ErrDenied)
+		return fmt.Errorf("%w: the archive cluster's token is missing or wrong", replicaapi.ErrDenied)
 	case n == adminAccess && admin != "" && !hasToken(authorization, admin):
-		return fmt.Errorf("replica: %w: a change of members needs the cluster's admin token", replicaapi.ErrDenied)
+		return fmt.Errorf("%w: the archive cluster's admin token is missing or wrong", replicaapi.ErrDenied)
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func loadCredentials(files client.TLS) (credentials, error) {
 	leaf := cert.Current().Leaf
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
 		if !slices.Contains(leaf.ExtKeyUsage, usage) {
-			return credentials{}, fmt.Errorf("replica: %w: certificate %s must be for server and for client authentication: a node is both", replicaapi.ErrBadRequest, files.Cert)
+			return credentials{}, fmt.Errorf("%w: node certificate %s must allow both server and client authentication", replicaapi.ErrBadRequest, files.Cert)
 		}
 	}
 	nodes, err := replicaapi.ReadPool(files.CA)

@@ -28,21 +28,21 @@ func (n *Node) withRepairAdvice(err error, peers []string) error {
 	}
 	dir := filepath.Clean(n.cfg.Dir)
 	others := cmp.Or(strings.Join(peers, ","), "OTHER-NODES")
-	return fmt.Errorf("%w. Node %s has stopped and keeps its files. If `evtlog archive status --nodes %s` shows a leader, "+
-		"run `mv %s %s.damaged` and start the node with `--peers %s`: it then copies the archive. "+
-		"If not, start the other nodes first, or see \"A damaged file\" in docs/operate/archive-cluster.md",
-		err, n.cfg.Name, others, dir, dir, others)
+	remedy := fmt.Sprintf("if `evtlog archive status --nodes %[1]s` shows a leader, run `mv %[2]s %[2]s.damaged` "+
+		"and start the node with `--peers %[1]s` so that it copies the archive "+
+		"(otherwise start the other nodes first, or see docs/operate/archive-cluster.md)", others, dir)
+	return filestore.WithRemedy(fmt.Errorf("node %s has stopped and kept its files: %w", n.cfg.Name, err), remedy)
 }
 
 // fetchEntry fetches a log entry from another member, to replace a corrupt local copy.
 func (m *member) fetchEntry(peers []string, sequence uint64) ([]byte, error) {
-	err := errors.New("there is no other member")
+	err := errors.New("no other member provided a copy")
 	for _, address := range peers {
 		ctx, cancel := context.WithTimeout(m.ctx, transportTimeout)
 		res, fetchErr := callNode(ctx, m.node.server.stubs.Node(address).Entry, m.cluster, &pb.EntryRequest{Sequence: sequence})
 		cancel()
 		if fetchErr == nil {
-			m.node.cfg.Logger.Warn("a damaged entry was replaced", "node", m.node.cfg.Name, "entry", sequence, "from", address)
+			m.node.cfg.Logger.Warn("replaced a damaged entry with another node's copy", "node", m.node.cfg.Name, "entry", sequence, "from", address)
 			return res.GetData(), nil
 		}
 		err = errors.Join(err, fmt.Errorf("%s: %w", address, fetchErr))
@@ -79,7 +79,7 @@ func (m *member) compareChains() {
 			}
 		}
 		if at, bad := majorityDisagrees(others, len(m.servers()), m.chainAt); bad {
-			m.stop(fmt.Errorf("replica: node %s differs from the majority at entry %d: %w", m.node.cfg.Name, at, archive.ErrCorrupt))
+			m.stop(fmt.Errorf("%w: node %s differs from the majority at entry %d", archive.ErrCorrupt, m.node.cfg.Name, at))
 		}
 	}
 }

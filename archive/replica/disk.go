@@ -18,7 +18,7 @@ func (n *Node) checkSpace(reserve uint64) error {
 	if free >= reserve {
 		return nil
 	}
-	return fmt.Errorf("replica: %w: %d bytes are free in %s, %d are kept in reserve", errSpace, free, n.cfg.Dir, reserve)
+	return fmt.Errorf("%w: %d bytes are free in %s, but at least %d are required", errSpace, free, n.cfg.Dir, reserve)
 }
 
 // watchInterval is the interval of the member's background checks.
@@ -38,7 +38,7 @@ func (m *member) watchDisk() {
 			since = time.Now()
 			applied = now
 		} else if time.Since(since) > m.node.cfg.stallLimit {
-			m.stop(fmt.Errorf("replica: node %s: %w", m.node.cfg.Name, errStalled))
+			m.stop(fmt.Errorf("node %s: %w", m.node.cfg.Name, errStalled))
 		}
 	}
 }

@@ -77,17 +77,17 @@ func (w *peerWatch) observe(event any, log *slog.Logger) {
 		w.unresponsive.Clear()
 		if e.LeaderID != "" {
 			w.elections.Add(1)
-			log.Info("the cluster has a leader", "leader", e.LeaderID)
+			log.Info("archive leader elected", "leader", e.LeaderID)
 		}
 	case raft.FailedHeartbeatObservation:
 		_, wasSilent := w.unresponsive.LoadOrStore(e.PeerID, true)
 		if !wasSilent {
-			log.Warn("a member does not reply", "member", e.PeerID, "last_contact", e.LastContact)
+			log.Warn("Raft member is unreachable", "member", e.PeerID, "last_contact", e.LastContact)
 		}
 	case raft.ResumedHeartbeatObservation:
 		_, wasSilent := w.unresponsive.LoadAndDelete(e.PeerID)
 		if wasSilent {
-			log.Info("a member replies again", "member", e.PeerID)
+			log.Info("Raft member is reachable again", "member", e.PeerID)
 		}
 	}
 }

@@ -59,7 +59,7 @@ func (n *Node) findCluster(ctx context.Context) (cluster string, err error) {
 			cause = failed
 		}
 		if !sleep(ctx, joinRetryInterval) {
-			return "", fmt.Errorf("replica: node %s is empty, and none of its peers knows cluster %s: %w: %w", n.cfg.Name, n.cfg.Cluster, ctx.Err(), cause)
+			return "", fmt.Errorf("new node %s cannot join cluster %s: no reachable peer belongs to the cluster: %w: %w", n.cfg.Name, n.cfg.Cluster, ctx.Err(), cause)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func (n *Node) maintainMembership(ctx context.Context, m *member) error {
 			last = ""
 		case err.Error() != last && ctx.Err() == nil:
 			last = err.Error()
-			n.cfg.Logger.Info("the node is not a member yet", "member", m.id, "error", err)
+			n.cfg.Logger.Info("cannot join the archive cluster yet, retrying", "member", m.id, "error", err)
 		}
 		delay := joinRetryInterval
 		if done {
@@ -127,14 +127,14 @@ func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (don
 	st, err := s.status(ctx, req.GetAddress())
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("replica: %w: the leader cannot reach %s: %w", replicaapi.ErrMembership, req.GetAddress(), err)
+		return false, fmt.Errorf("%w: the leader cannot reach %s: %w", replicaapi.ErrMembership, req.GetAddress(), err)
 	case st.Member != req.GetMember():
-		return false, fmt.Errorf("replica: %w: at %s is member %q, not %q", replicaapi.ErrMembership, req.GetAddress(), st.Member, req.GetMember())
+		return false, fmt.Errorf("%w: the node at %s is member %q, not %q", replicaapi.ErrMembership, req.GetAddress(), st.Member, req.GetMember())
 	case step == promote && !caughtUp(st, m.raft.CommitIndex()):
 		return false, nil
 	case step == replaceMember:
 		if st, err := s.status(ctx, hostOf(former.Address)); err == nil && st.Member == string(former.ID) {
-			return false, fmt.Errorf("replica: %w: member %s at %s has the name of %s: give each node its own", replicaapi.ErrMembership, former.ID, hostOf(former.Address), req.GetMember())
+			return false, fmt.Errorf("%w: member %s at %s already uses the name of %s; give each node a unique name", replicaapi.ErrMembership, former.ID, hostOf(former.Address), req.GetMember())
 		}
 	}
 	id, address := raft.ServerID(req.GetMember()), raftAddress(req.GetAddress(), req.GetMember())
@@ -149,7 +149,7 @@ func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (don
 	if err != nil {
 		return false, err
 	}
-	s.node.cfg.Logger.Info("the members changed", "step", step, "member", req.GetMember(), "address", req.GetAddress(), "former", former.ID)
+	s.node.cfg.Logger.Info("cluster membership changed", "step", step, "member", req.GetMember(), "address", req.GetAddress(), "former", former.ID)
 	return step == promote || step == updateVoterAddress, nil
 }
 
@@ -163,7 +163,7 @@ func changeMembership(ctx context.Context, start func() raft.Future) error {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return &replicaapi.NotLeaderError{}
 	}
-	return fmt.Errorf("replica: change of members: %w: %w", replicaapi.ErrNotReady, err)
+	return fmt.Errorf("cannot change the cluster membership: %w: %w", replicaapi.ErrNotReady, err)
 }
 
 // remove takes a member out of the cluster, on the leader m. A leader does not remove itself:
@@ -220,7 +220,7 @@ func (m *member) checkRemaining(ctx context.Context, servers []raft.Server, leav
 			return nil
 		}
 	}
-	return fmt.Errorf("replica: remove %s: %w: only %d of the %d other voters reply; start the others first", leaving.ID, replicaapi.ErrNotReady, running, len(voters))
+	return fmt.Errorf("cannot remove %s: %w: only %d of the %d other voters are reachable; start the others first", leaving.ID, replicaapi.ErrNotReady, running, len(voters))
 }
 
 // callNode sends one RPC to another node. cluster is the caller's cluster ID, or "" if it has none
@@ -241,7 +241,7 @@ func (s *server) status(ctx context.Context, address string) (archive.NodeStatus
 	defer cancel()
 	st, err := callNode(ctx, s.stubs.Node(address).Status, s.node.clusterID(), &pb.StatusRequest{})
 	if err != nil {
-		return archive.NodeStatus{}, fmt.Errorf("replica: status of %s: %w", address, err)
+		return archive.NodeStatus{}, fmt.Errorf("cannot get the status of %s: %w", address, err)
 	}
 	return replicaapi.StatusFromWire(st), nil
 }
@@ -259,7 +259,7 @@ func decideJoinOrBootstrap(cfg Config, address string, replies []*archive.NodeSt
 		case st.Cluster != "" && !replicaapi.SameCluster(st.Cluster, cfg.Cluster):
 			return "", false, &evtlog.ConfigError{
 				Field: "Cluster", Value: cfg.Cluster, Err: replicaapi.ErrForeignCluster,
-				Reason: fmt.Sprintf("the peer %s is of cluster %s", st.Address, st.Cluster), Hint: "correct it, or name other peers",
+				Reason: fmt.Sprintf("peer %s belongs to cluster %s", st.Address, st.Cluster), Hint: "check the cluster name and the peer addresses",
 			}
 		case st.Cluster != "":
 			return st.Cluster, true, nil
@@ -270,7 +270,7 @@ func decideJoinOrBootstrap(cfg Config, address string, replies []*archive.NodeSt
 		}
 	}
 	if !bootstraps && len(replies) == 0 {
-		return "", false, badConfig("Bootstrap", "false", "the directory is empty", "name the Peers to join, or set Bootstrap to found a cluster")
+		return "", false, badConfig("Bootstrap", "false", "a new node must join or create a cluster", "set Peers to join a cluster, or Bootstrap to create one")
 	}
 	return "", bootstraps, nil
 }
@@ -282,11 +282,11 @@ const (
 	// joined means that the node is already a member as requested.
 	joined joinStep = "joined"
 	// addMember adds the node as a non-voter, or updates a non-voter's address.
-	addMember joinStep = "added without a vote"
+	addMember joinStep = "added as non-voter"
 	// promote makes the node a voter, once it has caught up.
-	promote joinStep = "given a vote"
+	promote joinStep = "promoted to voter"
 	// updateVoterAddress records that a voter has moved.
-	updateVoterAddress joinStep = "address corrected"
+	updateVoterAddress joinStep = "address updated"
 	// replaceMember removes a former member with the same name or address.
 	replaceMember joinStep = "former member removed"
 )
@@ -310,7 +310,7 @@ func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, form
 		return promote, former, nil
 	}
 	if req.GetKnown() {
-		return joined, former, fmt.Errorf("replica: member %s: %w: delete its directory to let it join again", req.GetMember(), replicaapi.ErrRemoved)
+		return joined, former, fmt.Errorf("member %s: %w; delete the node's directory to let it join again", req.GetMember(), replicaapi.ErrRemoved)
 	}
 	for _, s := range servers {
 		if replicaapi.Name(string(s.ID)) == replicaapi.Name(req.GetMember()) || hostOf(s.Address) == req.GetAddress() {
@@ -343,7 +343,7 @@ func findMember(servers []raft.Server, id string) (found raft.Server, err error)
 		}
 	}
 	if n != 1 {
-		return found, fmt.Errorf("replica: %w: %d members are called %q; see the status for their ids", replicaapi.ErrMembership, n, id)
+		return found, fmt.Errorf(`%w: %d members match %q; run "evtlog archive status" to see the member IDs`, replicaapi.ErrMembership, n, id)
 	}
 	return found, nil
 }
@@ -360,9 +360,9 @@ func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	case leaving.Suffrage != raft.Voter:
 		return nil
 	case voters == 1:
-		return fmt.Errorf("replica: %w: %s is the last voter", replicaapi.ErrMembership, leaving.ID)
+		return fmt.Errorf("%w: %s is the last voter", replicaapi.ErrMembership, leaving.ID)
 	case voters <= 3 && !force:
-		return fmt.Errorf("replica: %w: without %s only %d voters remain, and none of them may fail: add another node first, or force it", replicaapi.ErrMembership, leaving.ID, voters-1)
+		return fmt.Errorf("%w: removing %s would leave only %d voters, which cannot tolerate a failure; add another node first, or force the removal", replicaapi.ErrMembership, leaving.ID, voters-1)
 	}
 	return nil
 }
@@ -376,7 +376,7 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 			return nil, err
 		}
 		if to.Suffrage != raft.Voter {
-			return nil, fmt.Errorf("replica: %w: %s has no vote", replicaapi.ErrMembership, to.ID)
+			return nil, fmt.Errorf("%w: %s is not a voter", replicaapi.ErrMembership, to.ID)
 		}
 		return []raft.Server{to}, nil
 	}
@@ -386,7 +386,7 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 		}
 	}
 	if len(voters) == 0 {
-		return nil, fmt.Errorf("replica: %w: %s is the only voter; add a node first", replicaapi.ErrMembership, leader)
+		return nil, fmt.Errorf("%w: %s is the only voter; add a node first", replicaapi.ErrMembership, leader)
 	}
 	return voters, nil
 }
@@ -396,9 +396,9 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 func checkSuccessor(s raft.Server, st archive.NodeStatus, committed uint64, electionTimeout time.Duration) error {
 	switch {
 	case st.Member != string(s.ID):
-		return fmt.Errorf("%s does not run at %s", s.ID, hostOf(s.Address))
+		return fmt.Errorf("%s is not running at %s", s.ID, hostOf(s.Address))
 	case st.LastContactMS < 0 || st.LastContactMS > electionTimeout.Milliseconds():
-		return fmt.Errorf("%s gets no heartbeats from the leader", s.ID)
+		return fmt.Errorf("%s is not receiving heartbeats from the leader", s.ID)
 	case !caughtUp(st, committed):
 		return fmt.Errorf("%s has applied only %d of %d entries", s.ID, st.Applied, committed)
 	}

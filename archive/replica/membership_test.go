@@ -214,7 +214,7 @@ func TestDuplicateNodeNameIsRejected(t *testing.T) {
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true})
 	startNode(t, Config{Name: "a", Peers: []string{a.Address()}, Logger: slogTo(&log)})
-	wait.For(t, "the rejection", func() bool { return log.count("give each node its own") == 1 })
+	wait.For(t, "the rejection", func() bool { return log.count("give each node a unique name") == 1 })
 	if got := len(a.Status().Servers); got != 1 {
 		t.Errorf("%d members", got)
 	}

@@ -36,7 +36,7 @@ func (m *member) append(ctx context.Context, blocks []block.Block) (evtid.ID, er
 	for len(blocks) > 0 {
 		held, err := m.store.HasBlock(blocks[0])
 		if err != nil {
-			return evtid.ID{}, m.failOver(fmt.Errorf("replica: append to %s: %w: %w", first.Stream, replicaapi.ErrNotReady, err))
+			return evtid.ID{}, m.failOver(fmt.Errorf("cannot append to %s: %w: %w", first.Stream, replicaapi.ErrNotReady, err))
 		}
 		if !held {
 			break
@@ -58,7 +58,7 @@ func (m *member) append(ctx context.Context, blocks []block.Block) (evtid.ID, er
 		}
 		return evtid.ID{}, &replicaapi.NotLeaderError{}
 	case a.done == 0 && errors.Is(a.err, raft.ErrEnqueueTimeout):
-		return evtid.ID{}, fmt.Errorf("replica: the leader's queue is full: %w", replicaapi.ErrNotReady)
+		return evtid.ID{}, fmt.Errorf("%w: the leader's queue is full", replicaapi.ErrNotReady)
 	}
 	return evtid.ID{}, &replicaapi.UncertainError{Stream: first.Stream, Prev: first.Prev, Last: last.Last, Err: a.err}
 }
@@ -71,7 +71,7 @@ func (m *member) drop(ctx context.Context, data []byte) error {
 	}
 	switch a := m.replicate(ctx, d.Stream, data); {
 	case a.err != nil:
-		return m.failOver(fmt.Errorf("replica: drop in %s: %w", d.Stream, a.err))
+		return m.failOver(fmt.Errorf("cannot drop records of %s: %w", d.Stream, a.err))
 	case !a.result.Accepted:
 		return tier.FloorConflict(d.Stream, d.Floor, a.result.Watermark)
 	}
@@ -154,7 +154,7 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 	}
 	switch err := await(ctx, m.raft.VerifyLeader); {
 	case ctx.Err() != nil:
-		return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
+		return archive.Stream{}, fmt.Errorf("cannot read the watermark of %s: %w", stream, ctx.Err())
 	case err != nil:
 		return archive.Stream{}, &replicaapi.NotLeaderError{}
 	}
@@ -175,9 +175,9 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 		case <-moved:
 		case <-time.After(watchInterval): // it may have lost the leadership
 		case <-m.ctx.Done():
-			return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, replicaapi.ErrNotReady)
+			return archive.Stream{}, fmt.Errorf("cannot read the watermark of %s: %w", stream, replicaapi.ErrNotReady)
 		case <-ctx.Done():
-			return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
+			return archive.Stream{}, fmt.Errorf("cannot read the watermark of %s: %w", stream, ctx.Err())
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (m *member) count(ctx context.Context, stream evtlog.StreamName, cuts []evt
 // entry returns the stored bytes of a log entry, for another node whose copy is corrupt.
 func (m *member) entry(sequence uint64) ([]byte, error) {
 	if applied := m.store.State().Sequence; sequence > applied {
-		return nil, fmt.Errorf("replica: entry %d: %w: only %d are applied", sequence, replicaapi.ErrNotReady, applied)
+		return nil, fmt.Errorf("cannot read entry %d: %w: only %d entries have been applied", sequence, replicaapi.ErrNotReady, applied)
 	}
 	return m.store.RawEntry(sequence)
 }
@@ -246,7 +246,7 @@ func (m *member) stopIfCorrupt(err error) {
 func (m *member) failOver(err error) error {
 	m.stopIfCorrupt(err)
 	if err != nil && m.ctx.Err() != nil {
-		return fmt.Errorf("replica: %w: %s", replicaapi.ErrNotReady, err.Error())
+		return fmt.Errorf("%w: %s", replicaapi.ErrNotReady, err.Error())
 	}
 	return err
 }

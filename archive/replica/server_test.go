@@ -151,7 +151,7 @@ func TestNodeCertificateNeedsBothUsages(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
 	_, err := Start(t.Context(), Config{Dir: t.TempDir(), Name: "a", Cluster: "test", Listen: "127.0.0.1:0", Bootstrap: true, TLS: who.nodeOnlyByName})
-	if err == nil || !strings.Contains(err.Error(), "server and for client authentication") {
+	if err == nil || !strings.Contains(err.Error(), "server and client authentication") {
 		t.Error(err)
 	}
 }
@@ -215,11 +215,11 @@ func TestUnresponsiveMemberIsLoggedOnce(t *testing.T) {
 	if !sleep(t.Context(), 2*time.Second) {
 		t.Fatal("no time")
 	}
-	if got := log.count(""); log.count("a member does not reply") != 1 || got > 12 {
+	if got := log.count(""); log.count("Raft member is unreachable") != 1 || got > 12 {
 		t.Errorf("%d lines in all:\n%s", got, &log.buf)
 	}
 	startNode(t, b)
-	wait.For(t, "the leader to notice the return", func() bool { return !silent() && log.count("a member replies again") == 1 })
+	wait.For(t, "the leader to notice the return", func() bool { return !silent() && log.count("Raft member is reachable again") == 1 })
 }
 
 // Without TLS a node listens on its own host only.

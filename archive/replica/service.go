@@ -58,7 +58,7 @@ func (s service) Append(ctx context.Context, req *connect.Request[pb.AppendReque
 // stream.
 func parseBlocks(data [][]byte) ([]block.Block, error) {
 	if len(data) == 0 {
-		return nil, fmt.Errorf("replica: %w: an append without blocks", replicaapi.ErrBadRequest)
+		return nil, fmt.Errorf("%w: an append must contain at least one block", replicaapi.ErrBadRequest)
 	}
 	blocks := make([]block.Block, len(data))
 	for i, b := range data {
@@ -67,11 +67,11 @@ func parseBlocks(data [][]byte) ([]block.Block, error) {
 			err = c.Check()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("replica: %w: block %d: %w", replicaapi.ErrBadRequest, i, err)
+			return nil, fmt.Errorf("%w: block %d: %w", replicaapi.ErrBadRequest, i, err)
 		}
 		blocks[i] = c
 		if i > 0 && (c.Stream != blocks[0].Stream || c.Prev != blocks[i-1].Last) {
-			return nil, fmt.Errorf("replica: %w: block %d does not follow the one before it", replicaapi.ErrBadRequest, i)
+			return nil, fmt.Errorf("%w: block %d does not follow the previous block", replicaapi.ErrBadRequest, i)
 		}
 	}
 	return blocks, nil
@@ -92,7 +92,7 @@ func (s service) Watermark(ctx context.Context, req *connect.Request[pb.Watermar
 
 func checkStream(name string) (evtlog.StreamName, error) {
 	if err := evtlog.StreamName(name).CheckInArchive(); err != nil {
-		return "", fmt.Errorf("replica: %w: %w", replicaapi.ErrBadRequest, err)
+		return "", fmt.Errorf("%w: %w", replicaapi.ErrBadRequest, err)
 	}
 	return evtlog.StreamName(name), nil
 }
@@ -113,7 +113,7 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 	case s.reads <- struct{}{}:
 		defer func() { <-s.reads }()
 	default:
-		return replicaapi.ToWire(fmt.Errorf("replica: %w: it serves %d reads already", replicaapi.ErrNotReady, maxReads))
+		return replicaapi.ToWire(fmt.Errorf("%w: too many concurrent reads (limit %d)", replicaapi.ErrNotReady, maxReads))
 	}
 	stream, rng, err := readRequest(req.Msg)
 	if err != nil {

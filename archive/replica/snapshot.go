@@ -21,7 +21,7 @@ import (
 // in use.
 
 // errReplaced ends a member that has received a snapshot.
-var errReplaced = errors.New("it restarts with a copy of the leader's file")
+var errReplaced = errors.New("the node is restarting with a snapshot from the leader")
 
 // replyTime is how long a member keeps running after it has installed a snapshot, so that its reply
 // reaches the leader.
@@ -82,7 +82,7 @@ func (s raftFiles) Create(_ raft.SnapshotVersion, index, _ uint64, members raft.
 	if m.snapshotInstalled.Load() {
 		return nil, errReplaced
 	}
-	m.node.cfg.Logger.Info("the node receives a copy of the leader's file", "node", m.node.cfg.Name, "entry", index)
+	m.node.cfg.Logger.Info("receiving a snapshot from the leader", "node", m.node.cfg.Name, "entry", index)
 	r, w := io.Pipe()
 	sink := &snapshotSink{PipeWriter: w, m: m, peers: m.othersIn(members.Servers)}
 	m.receivingSnapshot.Store(true)
@@ -132,7 +132,7 @@ func (s *snapshotSink) finish(cause error) error {
 	if err != nil {
 		_ = os.Remove(m.node.path(filestore.PartFile)) // otherwise the next start removes the file
 		if m.ctx.Err() == nil {
-			m.node.alarm(fmt.Errorf("replica: the copy of the leader's file failed, and will be repeated: %w", err))
+			m.node.alarm(fmt.Errorf("snapshot transfer failed and will be retried: %w", err))
 		}
 		return err
 	}
@@ -154,7 +154,7 @@ func (s *snapshotSink) adopt() error {
 	}
 	theirs := s.file.State()
 	if theirs.Term < ours.Term || theirs.Term == ours.Term && theirs.Sequence < ours.Sequence {
-		return fmt.Errorf("it ends with entry %d, but this member has confirmed the newer entry %d", theirs.Sequence, ours.Sequence)
+		return fmt.Errorf("the snapshot ends at entry %d, but this member has already acknowledged the newer entry %d", theirs.Sequence, ours.Sequence)
 	}
 	s.file.RepairWith(func(sequence uint64) ([]byte, error) { return m.fetchEntry(s.peers, sequence) })
 	if _, err := s.file.Verify(m.ctx); err != nil {

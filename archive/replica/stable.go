@@ -27,7 +27,7 @@ func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			stable, err = nil, fmt.Errorf("replica: %s: %w: %v", path, archive.ErrCorrupt, p)
+			stable, err = nil, fmt.Errorf("%s: %w: %v", path, archive.ErrCorrupt, p)
 		}
 	}()
 	options := &bbolt.Options{Timeout: time.Second}
@@ -37,9 +37,9 @@ func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 	}
 	switch {
 	case filestore.IsDamage(err):
-		return nil, fmt.Errorf("replica: %s: %w: %w", path, archive.ErrCorrupt, err)
+		return nil, fmt.Errorf("%s: %w: %w", path, archive.ErrCorrupt, err)
 	case err != nil:
-		return nil, fmt.Errorf("replica: open %s: %w", path, err)
+		return nil, fmt.Errorf("cannot open %s: %w", path, err)
 	}
 	// Without its last transaction the member may have forgotten a vote.
 	if err := filestore.CheckPages(path); err != nil {
@@ -73,7 +73,7 @@ func checkPageSizes(tx *bbolt.Tx) error {
 			return err
 		}
 		if page.Type != "free" && page.OverflowCount > 0 {
-			return fmt.Errorf("page %d continues in %d more", id, page.OverflowCount)
+			return fmt.Errorf("page %d has %d unexpected overflow pages", id, page.OverflowCount)
 		}
 	}
 }
@@ -83,11 +83,11 @@ func checkPageSizes(tx *bbolt.Tx) error {
 func checkBuckets(tx *bbolt.Tx) error {
 	return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 		if len(name) > maxStableValue || !isOneLeaf(b) {
-			return errors.New("the header of a bucket is damaged")
+			return errors.New("a table header is damaged")
 		}
 		return b.ForEach(func(key, value []byte) error {
 			if value == nil || len(key)+len(value) > maxStableValue {
-				return fmt.Errorf("a row has a key of %d bytes and a value of %d", len(key), len(value))
+				return fmt.Errorf("invalid row size (key %d bytes, value %d bytes)", len(key), len(value))
 			}
 			if !slices.Contains(stableKeys, string(key)) {
 				return errors.New("a row has an unknown key")

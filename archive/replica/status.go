@@ -121,12 +121,12 @@ func (n *Node) checks() []*pb.Check {
 	}
 	applied, _ := m.applied()
 	if committed := m.raft.CommitIndex(); applied == 0 || applied+maxLagEntries < committed {
-		behind = fmt.Errorf("%d of %d entries are applied", applied, committed)
+		behind = fmt.Errorf("only %d of %d entries have been applied", applied, committed)
 	}
 	me, err := findMember(m.servers(), m.id)
 	hasJoined := err == nil && (me.Suffrage == raft.Voter || n.cfg.NonVoter)
 	if !hasJoined {
-		vote = errors.New("the node has no vote yet")
+		vote = errors.New("the node is not a voter yet")
 	}
 	return append(checks, check("leader", true, leader), check("caught-up", true, behind), check("member", false, vote))
 }
@@ -162,8 +162,8 @@ func writeProbe(w http.ResponseWriter, checks []*pb.Check, strict bool) {
 
 var (
 	errSpace   = errors.New("the disk is nearly full")
-	errStalled = errors.New("appends wait, but none gets through; the disk may hang")
-	errPort    = errors.New("the port is closed")
+	errStalled = errors.New("appends are stalled, possibly because the disk is unresponsive")
+	errPort    = errors.New("the node stopped accepting connections")
 )
 
 // alarmKind returns the kind of an alarm.

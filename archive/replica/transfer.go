@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	errTransferHangs = errors.New("a transfer of the leadership does not end and blocks all appends; raft is restarted")
-	errUnreachable   = errors.New("the other nodes follow this leader, but their calls do not reach its port; it gives up the leadership")
+	errTransferHangs = errors.New("restarting Raft because a stuck leadership transfer is blocking all appends")
+	errUnreachable   = errors.New("giving up leadership because the other nodes cannot connect to this node's port")
 )
 
 // transfer hands the leadership to the given voter, or to any up-to-date voter if id is empty, and
@@ -35,14 +35,14 @@ func (m *member) transfer(ctx context.Context, id string) (string, error) {
 	case errors.Is(err, raft.ErrNotLeader):
 		return "", &replicaapi.NotLeaderError{}
 	case err != nil:
-		return "", fmt.Errorf("replica: transfer the leadership of %s: %w: %w; check the status of the nodes", m.id, replicaapi.ErrMembership, err)
+		return "", fmt.Errorf(`cannot transfer leadership from %s: %w: %w; run "evtlog archive status" to check the nodes`, m.id, replicaapi.ErrMembership, err)
 	}
 	for sleep(ctx, 5*time.Millisecond) {
 		if lead := m.notLeader(); lead != nil && lead.LeaderID != "" {
 			return lead.LeaderID, nil
 		}
 	}
-	return "", fmt.Errorf("replica: transfer: no new leader yet: %w", ctx.Err())
+	return "", fmt.Errorf("leadership transfer has not produced a new leader yet: %w", ctx.Err())
 }
 
 // firstReady asks all candidates for their status, and returns the first that can take over.
@@ -90,7 +90,7 @@ func (m *member) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.node.cfg.electionTimeout)
 	defer cancel()
 	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
-		m.node.cfg.Logger.Warn("the leadership could not be handed over", "node", m.node.cfg.Name, "error", err)
+		m.node.cfg.Logger.Warn("leadership transfer failed", "node", m.node.cfg.Name, "error", err)
 	}
 }
 
@@ -116,7 +116,7 @@ func (m *member) watchTransfers() {
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			since = time.Now()
 		} else if time.Since(since) > m.node.cfg.stallLimit {
-			m.stop(fmt.Errorf("replica: node %s: %w", m.node.cfg.Name, errTransferHangs))
+			m.stop(fmt.Errorf("node %s: %w", m.node.cfg.Name, errTransferHangs))
 		}
 	}
 }
@@ -130,7 +130,7 @@ func (m *member) watchPort() {
 		if called || !m.leadsOthers() {
 			since = time.Now()
 		} else if time.Since(since) > m.node.cfg.unreachableLimit {
-			m.node.alarm(fmt.Errorf("replica: node %s at %s: %w", m.node.cfg.Name, m.node.address, errUnreachable))
+			m.node.alarm(fmt.Errorf("node %s at %s: %w", m.node.cfg.Name, m.node.address, errUnreachable))
 			m.handOver(m.ctx)
 			since = time.Now()
 		}

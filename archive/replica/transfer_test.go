@@ -40,7 +40,7 @@ func proxiedCluster(t *testing.T, cfg Config) (nodes []*Node, proxies []*faultpr
 // while the successor lags or replies late. Any other error fails the test.
 func accepted(t *testing.T, err error) bool {
 	t.Helper()
-	if errors.Is(err, replicaapi.ErrMembership) && strings.Contains(err.Error(), "transfer the leadership") {
+	if errors.Is(err, replicaapi.ErrMembership) && strings.Contains(err.Error(), "cannot transfer leadership") {
 		t.Log(err)
 	} else if err != nil {
 		t.Fatal(err)

@@ -197,15 +197,15 @@ func TestMissedRecordsAreReportedUntilSeek(t *testing.T) {
 	w := newForeignStream(t, "q/s", evtlog.Keep{Last: 5, Exact: true})
 	w.Do("XGROUP", "CREATE", w.name.Key(), "g", "0", "MKSTREAM")
 	w.add(20, "redis.call('XREADGROUP', 'GROUP', 'g', 'dies', 'COUNT', 3, 'STREAMS', KEYS[1], '>')")
-	w.wantOutput("doctor q/s", exitFailed, "has missed records", true)
-	w.wantOutput("group info q/s g", exitOK, "has missed records", true)
+	w.wantOutput("doctor q/s", exitFailed, "missed the records", true)
+	w.wantOutput("group info q/s g", exitOK, "missed the records", true)
 	lag, err := w.log.Group("g").Lag(t.Context())
 	if err != nil || lag.Pending != 0 {
 		t.Fatalf("%+v, %v; want no pending entry without a body", lag, err)
 	}
 	w.wantOutput("group info q/s g -o json", exitOK, lag.MissedAfter.String(), true)
 	w.wantOutput("group seek q/s g --to end --yes", exitOK, "", true)
-	w.wantOutput("doctor q/s", exitOK, "has missed records", false)
+	w.wantOutput("doctor q/s", exitOK, "missed the records", false)
 
 	plan, err := w.log.Group("g").Seek(t.Context(), lag.MissedAfter)
 	if err != nil || plan.RedeliveredRecords != 20 {

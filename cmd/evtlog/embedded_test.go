@@ -70,12 +70,12 @@ func TestEveryCommandThroughEmbeddedProgram(t *testing.T) {
 					c.args += " --redis=" + url
 				}
 				if c.command == "stream delete" {
-					c.kind, c.want = rejected, "the running program has it open"
+					c.kind, c.want = rejected, "the running program has open"
 				}
 				c.check(t, "--data", s.dir)
 			}
 			wait.For(t, "the delivery of the last append", func() bool { return s.hasMailed(7) })
-			wantExit(t, exitUsage, "has it open", "", "stream", "delete", "shop/orders.dead", "--yes", "--data", s.dir)
+			wantExit(t, exitUsage, "has open", "", "stream", "delete", "shop/orders.dead", "--yes", "--data", s.dir)
 			noError(t, rt.Stream("shop/orders").Close(wait.Context(t)))
 			wantExit(t, exitOK, "deleted", "", "stream", "delete", "shop/orders", "--yes", "--data", s.dir)
 			wantExit(t, exitOK, "EVT", "0", "append", "shop/orders", "--data", s.dir)

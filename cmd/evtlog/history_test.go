@@ -138,7 +138,7 @@ func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
 	right.run("erase cm/feed ada --yes", true, "1 records") // it moves the stream to the bucket
 	redis.Do("FLUSHALL")
 
-	wrong.run("doctor", false, "name the right bucket")
+	wrong.run("doctor", false, "specify the correct bucket")
 	right.run("doctor", true, "in 1 objects")
 	right.run("stream delete cm/feed --yes", true, "deleted")
 	right.run("doctor", true, "no streams")
@@ -183,7 +183,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	if !slices.Equal(older, ids[:20]) || !slices.Equal(newer, ids[40:]) {
 		t.Fatalf("%d records before the gap, %d after it", len(older), len(newer))
 	}
-	o.run("doctor", true, "a restore lacked")
+	o.run("doctor", true, "a restore could not recover")
 }
 
 func TestDoctorChecksABucketWithoutAnArchive(t *testing.T) {
@@ -192,7 +192,7 @@ func TestDoctorChecksABucketWithoutAnArchive(t *testing.T) {
 	defer s3.Close()
 	redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "k")
 	o := operator{t, []string{"--redis", redis.URL(), "--bucket", s3.URL}}
-	o.run("doctor", true, "has conditional writes")
+	o.run("doctor", true, "supports conditional writes")
 	o.run("replay cm/feed", false, "no effect")
 	s3.Fail(s3test.Denied)
 	o.run("doctor", false, "check the credentials")
@@ -218,7 +218,7 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 	file, bucket := fill()
 	with("--archive", file, "--bucket", bucket).records(1)
 	for _, line := range []string{"replay cm/feed", "erase cm/feed ada --dry-run", "stream delete cm/feed --yes", "doctor"} {
-		with("--archive", file, "--bucket", staging).run(line, false, "another archive's")
+		with("--archive", file, "--bucket", staging).run(line, false, "belongs to a different archive")
 	}
 	with("--archive", file).run("replay cm/feed", false, "moved to a bucket")
 	with().run("replay cm/feed", false, "--archive")
@@ -230,5 +230,5 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 	empty.run("restore --yes", false, "name the streams")
 	empty.run("restore cm/other --yes", false, "Check --from and --bucket")
 	empty.run("restore cm/feed --yes", true, "up to")
-	empty.run("replay cm/feed", false, "missing when the archive was restored")
+	empty.run("replay cm/feed", false, "unavailable when the archive was restored")
 }

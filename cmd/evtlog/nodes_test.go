@@ -145,7 +145,7 @@ func TestClusterCommands(t *testing.T) {
 	var moved map[string]string
 	wait.For(t, "b to lead", func() bool {
 		code, out, stderr := cli(t, "", with("archive", "transfer", "--to", "b", "-o", "json")...)
-		if code != exitOK && !strings.Contains(stderr, "transfer the leadership") { // rejected while b lags
+		if code != exitOK && !strings.Contains(stderr, "cannot transfer leadership") { // rejected while b lags
 			t.Fatalf("archive transfer: exit %d: %s", code, stderr)
 		}
 		return json.Unmarshal([]byte(out), &moved) == nil && moved["leader"] == "b"

@@ -155,7 +155,7 @@ func (s *shop) steps(t *testing.T) []step {
 	var audit groupView
 	decode(t, &audit, "group", "info", "shop/orders", "audit", "--data", s.dir)
 	letters, stuck := s.deadLetters(t), s.records[1]
-	const forNodes, alone = "only manages archive nodes", "Stop the server"
+	const forNodes, alone = "only manages archive nodes", "Stop that process"
 	return []step{
 		{"version", "", "evtlog", standsAlone},
 		{"demo", "", "does not connect to a server", rejected},
@@ -328,7 +328,7 @@ func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 	var list []doctor.Diagnosis
 	decode(t, &list, "doctor", "--data", s.dir)
 	i := slices.IndexFunc(list, func(d doctor.Diagnosis) bool { return d.Check == "group shop/orders/mail" })
-	if i < 0 || list[i].State != doctor.Warning || !regexp.MustCompile(stuck+` with the key "order-42".*account is frozen`).MatchString(list[i].Detail) {
+	if i < 0 || list[i].State != doctor.Warning || !regexp.MustCompile(stuck+` \(key "order-42"\).*account is frozen`).MatchString(list[i].Detail) {
 		t.Errorf("doctor: %+v", list)
 	}
 
@@ -443,7 +443,7 @@ func TestCommandsThroughAServerWithNodes(t *testing.T) {
 	node := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
 	t.Setenv("EVTLOG_SERVER", startServer(t, redistest.Start(t, "--appendonly", "yes"), server.Archive{Nodes: []string{node.address}, Bucket: t.TempDir()}))
 	wantExit(t, exitOK, "", "1\n2\n", "append", "shop/orders", "--key", "ada")
-	wantExit(t, exitUsage, "leave out --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
+	wantExit(t, exitUsage, "Omit --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
 	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
 	wantExit(t, exitOK, `"archive_records": 2`, "", "stream", "info", "shop/orders", "-o", "json")
 	wantExit(t, exitOK, "erased  2 records", "", "erase", "shop/orders", "ada", "--yes")
@@ -461,7 +461,7 @@ func TestCommandsThroughAServerWithoutAnArchive(t *testing.T) {
 	redis := redistest.Start(t)
 	t.Setenv("EVTLOG_SERVER", startServer(t, redis, server.Archive{}))
 	wantExit(t, exitOK, "", "1\n2\n", "append", "shop/orders")
-	wantExit(t, exitUsage, "give --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
+	wantExit(t, exitUsage, "Add --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
 	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
 	redis.Kill()
 	wantExit(t, exitUnavailable, "redis  failed", "", "doctor")

@@ -114,7 +114,7 @@ func TestDataSurvivesKill(t *testing.T) {
 	if !strings.Contains(s.banner, "the in-process Redis") || !strings.Contains(s.banner, "keeps the last 1000 ") {
 		t.Errorf("it printed:\n%s", s.banner)
 	}
-	if out, err := dataCommand(t, dir, nil).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is in use")) {
+	if out, err := dataCommand(t, dir, nil).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is locked by another process")) {
 		t.Errorf("a second server: %v: %s", err, out)
 	}
 	s.post(t, 0, 200)
@@ -151,7 +151,7 @@ func TestBackupRestores(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "history", "shop")); err != nil {
 		t.Fatal(err)
 	}
-	wantExit(t, exitFailed, "fails its check", "", "backup", "--server", s.url, "--to", copied+"2")
+	wantExit(t, exitFailed, "verification failed", "", "backup", "--server", s.url, "--to", copied+"2")
 	if left, _ := filepath.Glob(copied + "2*"); len(left) > 0 {
 		t.Errorf("a failed backup left %s", left)
 	}

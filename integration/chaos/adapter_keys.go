@@ -176,7 +176,7 @@ func bucketRecords(ctx context.Context, bucket, stream string) (all []record, er
 }
 
 // snapshotLine is in the log of a node for each snapshot that it gets.
-const snapshotLine = "the node receives a copy of the leader's file"
+const snapshotLine = "receiving a snapshot from the leader"
 
 // cluster is the operator's view of the nodes.
 type cluster struct{ *client.Client }

@@ -95,7 +95,7 @@ func TestStreamInAnotherArchiveIsNotStartedAgainInTheDirectory(t *testing.T) {
 
 	_, rt = startDirectory(t, dir, datadir.Command)
 	_, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream})
-	if err == nil || !strings.Contains(err.Error(), "an archive of its own") {
+	if err == nil || !strings.Contains(err.Error(), "a separate archive") {
 		t.Errorf("Open returned %v", err)
 	}
 	check(t, rt.Stop(wait.Context(t)))

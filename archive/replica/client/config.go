@@ -47,15 +47,15 @@ func (c Config) withDefaults() Config {
 
 func (c Config) validate() error {
 	if len(c.Addresses) == 0 {
-		return fmt.Errorf("client: %w: Addresses is empty; name at least one node", replicaapi.ErrBadRequest)
+		return fmt.Errorf("%w: Addresses must contain at least one archive node", replicaapi.ErrBadRequest)
 	}
 	for i, a := range c.Addresses {
 		if err := replicaapi.CheckHostPort(a); err != nil {
-			return fmt.Errorf("client: Addresses[%d]: %w", i, err)
+			return fmt.Errorf("Addresses[%d]: %w", i, err)
 		}
 	}
 	if c.CallTimeout < 0 || c.Timeout < c.CallTimeout {
-		return fmt.Errorf("client: %w: Timeout %s is below CallTimeout %s, or one is negative", replicaapi.ErrBadRequest, c.Timeout, c.CallTimeout)
+		return fmt.Errorf("%w: Timeout (%s) must be at least CallTimeout (%s), and neither may be negative", replicaapi.ErrBadRequest, c.Timeout, c.CallTimeout)
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // ErrLacksRecords is wrapped if a backup was created, but its server could not include all acknowledged records.
-var ErrLacksRecords = errors.New("the backup may lack acknowledged records")
+var ErrLacksRecords = errors.New("the backup may be missing acknowledged records")
 
 // Contents describes what [Write] puts into a backup. The zero value is the whole file, without a bucket.
 type Contents struct {
@@ -82,7 +82,7 @@ func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Con
 	out := tar.NewWriter(w)
 	if bucket := contents.Bucket; bucket != "" {
 		if err := writeBucket(ctx, out, bucket, export); err != nil {
-			return fmt.Errorf("copy the bucket %s: %w", bucket, err)
+			return fmt.Errorf("cannot copy bucket %s: %w", bucket, err)
 		}
 	}
 	if err := writeArchive(out, export); err != nil {
@@ -167,7 +167,7 @@ func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream
 	streams, err := create(ctx, dir, func(file *filestore.Store, bucket string) (err error) {
 		warnings, err = extract(ctx, tar.NewReader(backup), file, bucket)
 		if err != nil {
-			return fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
+			return fmt.Errorf("the backup download is incomplete: %w; check the server's log and run the backup again", err)
 		}
 		return nil
 	})
@@ -175,7 +175,7 @@ func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream
 		return streams, err
 	}
 	if len(warnings) > 0 {
-		return streams, fmt.Errorf("%s was created, but %w:\n%s", dir, ErrLacksRecords, warnings)
+		return streams, fmt.Errorf("created %q, but %w:\n%s", dir, ErrLacksRecords, warnings)
 	}
 	return streams, nil
 }
@@ -199,7 +199,7 @@ func extract(ctx context.Context, in *tar.Reader, file *filestore.Store, bucket 
 		case entry.Name == commandsEntry && entry.Size <= 2*commandsEntryBytes:
 			err = extractCommands(ctx, file, in)
 		default:
-			err = fmt.Errorf("it has the unknown entry %q of %d bytes", entry.Name, entry.Size)
+			err = fmt.Errorf("unexpected tar entry %q (%d bytes)", entry.Name, entry.Size)
 		}
 		if err != nil {
 			return nil, err
@@ -233,7 +233,7 @@ func extractCommands(ctx context.Context, file *filestore.Store, entry io.Reader
 	for len(rest) > 0 {
 		command, ok := firstCommand(rest)
 		if !ok {
-			return fmt.Errorf("%w: a command of the archive fails its checksum", archive.ErrCorrupt)
+			return fmt.Errorf("%w: checksum mismatch in the downloaded data", archive.ErrCorrupt)
 		}
 		commands = append(commands, command)
 		rest = rest[commandHeaderBytes+len(command):]
@@ -320,7 +320,7 @@ func create(ctx context.Context, dir string, fill func(file *filestore.Store, bu
 	}
 	streams, err := verify(ctx, file, part.History())
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("the backup fails its check: %w; repeat it", err), file.Close())
+		return nil, errors.Join(fmt.Errorf("backup verification failed: %w", err), file.Close())
 	}
 	if err := file.Close(); err != nil {
 		return nil, err

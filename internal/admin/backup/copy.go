@@ -74,10 +74,10 @@ func (c *Copy) Run(ctx context.Context) (records, deadLetters int, err error) {
 	}
 	// Write the positions last, so that an interrupted copy leaves no group ahead of the records.
 	if err := c.positions.run(ctx); err != nil {
-		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.records.stream, err)
+		return 0, 0, fmt.Errorf("cannot copy the group positions of %s: %w", c.records.stream, err)
 	}
 	if err := c.deadLetterPositions.run(ctx); err != nil {
-		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.deadLetters.stream, err)
+		return 0, 0, fmt.Errorf("cannot copy the group positions of %s: %w", c.deadLetters.stream, err)
 	}
 	return records, deadLetters, nil
 }
@@ -242,7 +242,7 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 		after = gap.To
 	}
 	if out.watermark.Less(c.source.watermark) {
-		return 0, fmt.Errorf("the copy ends at %q, and the source at %s: records were erased meanwhile; repeat it", out.watermark, c.source.watermark)
+		return 0, fmt.Errorf("records were erased during the copy, which ends at %q instead of %s; run the command again", out.watermark, c.source.watermark)
 	}
 	return out.readCount, nil
 }
@@ -358,7 +358,7 @@ func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName
 		return c, err
 	}
 	if c.prev != last && w.IsZero() && !source.isEmpty() {
-		return c, fmt.Errorf("%w: a program has stored its own groups there, which would get all records again", ErrConflict)
+		return c, fmt.Errorf("%w: a program has already stored group positions there, and those groups would receive every record again", ErrConflict)
 	}
 	return c, nil
 }
@@ -379,7 +379,7 @@ func (s Store) newestPositions(ctx context.Context, positions evtlog.StreamName)
 			return records, err
 		}
 	}
-	return nil, fmt.Errorf("%s has no newest record; repeat the command", positions)
+	return nil, fmt.Errorf("cannot read the latest group positions from %s; run the command again", positions)
 }
 
 func (c positionsCopy) run(ctx context.Context) error {

@@ -15,9 +15,9 @@ import (
 
 var (
 	// ErrBucketNeeded is wrapped if records are in a bucket, and a copy was not given that bucket.
-	ErrBucketNeeded = errors.New("a bucket is needed")
+	ErrBucketNeeded = errors.New("the stream's bucket is required")
 	// ErrConflict is wrapped if the target contains records or groups that diverge from the source.
-	ErrConflict = errors.New("the target has other data")
+	ErrConflict = errors.New("the target contains conflicting data")
 )
 
 // streamCopy is the validated plan for copying the records of one stream or dead-letter stream.
@@ -66,7 +66,7 @@ func planStream(ctx context.Context, dst, src Store, stream evtlog.StreamName) (
 func (c *streamCopy) planObjects(ctx context.Context) error {
 	if c.dst.Bucket == "" {
 		if c.source.NeedsBucket() {
-			return fmt.Errorf("%w: the records up to %s are in a bucket, and the target has none", ErrBucketNeeded, c.source.Dropped)
+			return fmt.Errorf("%w: records up to %s are stored only in a bucket, but the target has no bucket", ErrBucketNeeded, c.source.Dropped)
 		}
 		return nil
 	}
@@ -87,7 +87,7 @@ func (c *streamCopy) planObjects(ctx context.Context) error {
 	c.source.watermark = evtid.Later(c.source.watermark, now.Deleted)
 	for _, s := range offered {
 		if s.Owner != c.source.Owner {
-			return fmt.Errorf("%w: %s in the bucket %s is another archive's", ErrBucketNeeded, s.Name, c.src.Bucket)
+			return fmt.Errorf("%w: object %s in bucket %s belongs to a different archive", ErrBucketNeeded, s.Name, c.src.Bucket)
 		}
 	}
 	c.missing = missingSegments(offered, c.present, c.source.Deleted)
@@ -127,7 +127,7 @@ func (c *streamCopy) checkSegments(segments []listedSegment) error {
 	var covered evtid.ID
 	for _, s := range segments {
 		if ownersDiffer(s.Owner, c.source.Owner) || ownersDiffer(s.Owner, c.target.Owner) || s.Prev.Less(covered) {
-			return fmt.Errorf("%w: the bucket %s has objects of another archive", ErrConflict, c.dst.Bucket)
+			return fmt.Errorf("%w: bucket %s contains objects from a different archive", ErrConflict, c.dst.Bucket)
 		}
 		if err := c.checkHole(evtid.Later(covered, deleted), s.Prev); err != nil {
 			return err
@@ -148,18 +148,18 @@ func (c *streamCopy) checkHole(after, to evtid.ID) error {
 		return nil
 	}
 	if slices.ContainsFunc(c.present, func(s listedSegment) bool { return s.Last == after }) && len(c.missing) > 0 {
-		return fmt.Errorf("%w: the bucket %s is an older copy, which ends at %s", ErrConflict, c.dst.Bucket, after)
+		return fmt.Errorf("%w: bucket %s is an outdated copy that ends at %s", ErrConflict, c.dst.Bucket, after)
 	}
-	return fmt.Errorf("%w: records up to %s were moved to a bucket, and no bucket that was given has them all", ErrBucketNeeded, to)
+	return fmt.Errorf("%w: records up to %s were moved to a bucket, but no specified bucket contains all of them", ErrBucketNeeded, to)
 }
 
 // compareWithArchive returns an error if the archives of source and target have diverged.
 func (c *streamCopy) compareWithArchive(ctx context.Context) error {
 	if ownersDiffer(c.source.Owner, c.target.Owner) {
-		return fmt.Errorf("%w: it is a copy of another archive", ErrConflict)
+		return fmt.Errorf("%w: its records come from a different archive", ErrConflict)
 	}
 	if !c.target.isEmpty() && c.target.Deleted.Less(c.source.Deleted) {
-		return fmt.Errorf("%w: it has records up to %s, which the source has deleted", ErrConflict, c.source.Deleted)
+		return fmt.Errorf("%w: it still stores records up to %s, which were deleted from the source", ErrConflict, c.source.Deleted)
 	}
 	shared := evtid.Earlier(c.source.watermark, c.target.watermark)
 	if shared.IsZero() {
@@ -170,7 +170,7 @@ func (c *streamCopy) compareWithArchive(ctx context.Context) error {
 		return nil // the bucket is yet to be copied
 	}
 	if errors.Is(err, evtlog.ErrUnreachable) {
-		return fmt.Errorf("%w: it cannot be compared with the source: %w", ErrBucketNeeded, err)
+		return fmt.Errorf("%w to compare the target with the source: %w", ErrBucketNeeded, err)
 	}
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func (c *streamCopy) compareWithBucket(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.compare(ctx, "the bucket "+c.dst.Bucket, last.Owner, targetRecord, shared)
+	return c.compare(ctx, "bucket "+c.dst.Bucket, last.Owner, targetRecord, shared)
 }
 
 // compare checks that targetRecord, the target's newest record up to the ID shared, equals the
@@ -209,7 +209,7 @@ func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, ta
 		if owner == c.source.Owner {
 			return nil
 		}
-		return fmt.Errorf("%w: %s has records of another archive", ErrConflict, where)
+		return fmt.Errorf("%w: %s contains records from a different archive", ErrConflict, where)
 	}
 	switch {
 	case err != nil:
@@ -217,7 +217,7 @@ func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, ta
 	case sameRecord(sourceRecord, targetRecord):
 		return nil
 	case !targetRecord.ID.Less(sourceRecord.ID):
-		return fmt.Errorf("%w: %s has a record %s that the source does not have", ErrConflict, where, targetRecord.ID)
+		return fmt.Errorf("%w: %s contains record %s, which is not in the source", ErrConflict, where, targetRecord.ID)
 	}
 	return c.checkDeleted(where, sourceRecord.ID)
 }
@@ -230,10 +230,10 @@ func sameRecord(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a
 func (c *streamCopy) checkDeleted(where string, id evtid.ID) error {
 	isSourcesBucket := len(c.present) > 0 && c.present[0].Owner == c.source.Owner
 	if !isSourcesBucket || deletedThrough(c.present, evtid.ID{}).Less(id) {
-		return fmt.Errorf("%w: %s lacks the record %s, either because the record was erased or because the target never received it", ErrConflict, where, id)
+		return fmt.Errorf("%w: %s is missing record %s, which was either erased or never stored there", ErrConflict, where, id)
 	}
 	if c.target.inArchive(id) {
-		return fmt.Errorf("%w: the bucket %s has deleted the records up to %s, but the target's archive has not", ErrConflict, c.dst.Bucket, id)
+		return fmt.Errorf("%w: records up to %s were deleted from bucket %s, but not from the target's archive", ErrConflict, id, c.dst.Bucket)
 	}
 	c.omitsDeleted = true
 	return nil

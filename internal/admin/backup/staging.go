@@ -34,12 +34,12 @@ var stagingName = regexp.MustCompile(`\.part[0-9]+$`)
 func newStagingDir(dir string) (*stagingDir, error) {
 	path, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+".part")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot create backup directory %q: %w", dir, err)
 	}
 	u := &stagingDir{path: path, lock: flock.New(filepath.Join(path, lockFile))}
 	if err := u.lock.Lock(); err != nil {
 		u.discard()
-		return nil, fmt.Errorf("lock %s: %w", path, err)
+		return nil, fmt.Errorf("cannot lock temporary backup directory %q: %w", path, err)
 	}
 	return u, nil
 }
@@ -55,7 +55,7 @@ func (u *stagingDir) removeLock() error {
 // rename moves the finished backup to its final path.
 func (u *stagingDir) rename(dir string) error {
 	if err := u.removeLock(); err != nil {
-		return fmt.Errorf("%w; another backup may have removed this one; repeat it", err)
+		return fmt.Errorf("cannot finish the backup, possibly because another backup removed its temporary directory: %w; run the backup again", err)
 	}
 	return filestore.Rename(u.path, dir)
 }

@@ -179,7 +179,7 @@ func (b bucketReader) withLatest(ctx context.Context, o objectstore.Object, read
 		}
 		o = list[0]
 	}
-	return fmt.Errorf("%s: %w; repeat the command", o.Name, objectstore.ErrChanged)
+	return fmt.Errorf("cannot read %s: %w; run the command again", o.Name, objectstore.ErrChanged)
 }
 
 func (b bucketReader) open(ctx context.Context, o objectstore.Object) (*segment.File, error) {

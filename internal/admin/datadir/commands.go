@@ -82,7 +82,7 @@ func (d *Directory) acquire(ctx context.Context, name evtlog.StreamName, own *st
 		select {
 		case <-holder.released:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%s is still being opened, or changed by a command: %w; try again", name, context.Cause(ctx))
+			return nil, fmt.Errorf("stream %s is busy (it is being opened, or a command is changing it): %w; try again", name, context.Cause(ctx))
 		}
 	}
 }

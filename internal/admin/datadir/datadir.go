@@ -49,8 +49,8 @@ func (d Dir) Settings() string { return filepath.Join(string(d), "directory.json
 func (d Dir) checkNoRedisFiles() error {
 	folder := filepath.Join(string(d), "redis")
 	if _, err := os.Lstat(filepath.Join(folder, "appendonlydir")); err == nil {
-		return fmt.Errorf("%s contains Redis append-only files, which evtlog no longer reads and which may hold unarchived records; nothing was changed: "+
-			"serve all streams once with the evtlog that wrote the files, stop it with SIGTERM, and then remove %[1]s", folder)
+		return fmt.Errorf("%s contains Redis append-only files, which evtlog no longer reads and which may hold unarchived records (nothing was changed); "+
+			"serve all streams once with the evtlog version that wrote the files, stop it with SIGTERM, and then remove %[1]s", folder)
 	}
 	return nil
 }
@@ -120,14 +120,14 @@ func (d Dir) readSettings() (settings, error) {
 	var s settings
 	err = json.Unmarshal(text, &s)
 	if s.Format > settingsFormat {
-		return settings{}, fmt.Errorf("%s has the format %d, and this program reads %d; use the program that wrote it", d.Settings(), s.Format, settingsFormat)
+		return settings{}, fmt.Errorf("%s uses format %d, but this version of evtlog supports only format %d; use the version that wrote the file", d.Settings(), s.Format, settingsFormat)
 	}
 	incomplete := s.Format != settingsFormat || s.Archive == "" || s.Redis == "" || s.Bucket == ""
 	if err == nil && incomplete {
-		err = errors.New(`"format", "archive", "redis" or "bucket" is missing`)
+		err = errors.New(`the fields "format", "archive", "redis" and "bucket" are required`)
 	}
 	if err != nil {
-		return settings{}, fmt.Errorf("%s is damaged: %w; correct it, or remove it and %s", d.Settings(), err, d.restoreHint())
+		return settings{}, fmt.Errorf("%s is damaged: %w; repair the file, or remove it and %s", d.Settings(), err, d.restoreHint())
 	}
 	return s, nil
 }
@@ -173,14 +173,14 @@ func (d Dir) chooseRedis(saved settings, opts Options) (setting, url string, err
 	case setting == saved.Redis:
 		return setting, url, nil
 	case setting == inProcessRedis:
-		return reject(fmt.Sprintf("%s is served with %s, which may have records that are not archived", d, saved.Redis),
-			fmt.Sprintf(`give that URL with its login; to leave that Redis for good, set "redis" to %q in %s`, inProcessRedis, d.Settings()))
+		return reject(fmt.Sprintf("data directory %q uses %s, which may hold unarchived records", d, saved.Redis),
+			fmt.Sprintf(`specify that URL with its credentials (or, to stop using that Redis permanently, set "redis" to %q in %s)`, inProcessRedis, d.Settings()))
 	case opts.Purpose.mayConfigure() && (opts.Redis != "" || opts.Purpose == Serve):
 		return setting, url, nil
 	case saved.Redis == inProcessRedis:
-		return reject(fmt.Sprintf("%s uses the in-process Redis, and not %s", d, setting), "give no Redis URL")
+		return reject(fmt.Sprintf("data directory %q uses the in-process Redis, not %s", d, setting), "omit the Redis URL")
 	}
-	return reject(fmt.Sprintf("%s is served with %s, and not with %s", d, saved.Redis, setting), "give that URL with its login")
+	return reject(fmt.Sprintf("data directory %q uses %s, not %s", d, saved.Redis, setting), "specify the directory's Redis URL with its credentials")
 }
 
 // chooseBucket returns the value for settings.Bucket. Only serving and restoring may switch to a
@@ -195,8 +195,8 @@ func (d Dir) chooseBucket(saved settings, opts Options) (setting string, err err
 	}
 	if asked == "" {
 		if saved.Bucket != ownBucket && saved.Path != realPath(string(d)) {
-			return "", fmt.Errorf(`%s was moved or copied from %s, which is served with the bucket %s; if it was moved, set "path" in %s to %q; `+
-				"to use a copy beside the original, make it with evtlog backup", d, saved.Path, saved.Bucket, d.Settings(), realPath(string(d)))
+			return "", fmt.Errorf(`data directory %q was moved or copied from %s, which uses bucket %s; if you moved the directory, set "path" in %s to %q `+
+				`(to create an independent copy, use "evtlog backup" instead)`, d, saved.Path, saved.Bucket, d.Settings(), realPath(string(d)))
 		}
 		return saved.Bucket, nil
 	}
@@ -211,7 +211,7 @@ func (d Dir) chooseBucket(saved settings, opts Options) (setting string, err err
 		setting = absolute(asked)
 	}
 	if setting != saved.Bucket && !opts.Purpose.mayConfigure() {
-		return "", &evtlog.ConfigError{Field: "bucket", Value: asked, Reason: fmt.Sprintf("%s is served with the bucket %s", d, d.bucket(saved)), Hint: "leave it out"}
+		return "", &evtlog.ConfigError{Field: "bucket", Value: asked, Reason: fmt.Sprintf("data directory %q uses bucket %s", d, d.bucket(saved)), Hint: "omit the bucket"}
 	}
 	return setting, nil
 }

@@ -30,11 +30,11 @@ func TestChooseRedis(t *testing.T) {
 		{inProcessRedis, Options{DefaultRedis: url, Purpose: Restore}, inProcessRedis},
 		{mine, Options{Redis: url}, mine},
 		{mine, Options{Redis: elsewhere}, elsewhere},
-		{mine, Options{}, "is served with " + mine},
-		{mine, Options{Purpose: Command}, "is served with " + mine},
+		{mine, Options{}, "uses " + mine},
+		{mine, Options{Purpose: Command}, "uses " + mine},
 		{mine, Options{DefaultRedis: url, Purpose: Command}, mine},
-		{mine, Options{Redis: "redis://db/3", Purpose: Command}, "and not with"},
-		{mine, Options{DefaultRedis: elsewhere, Purpose: Restore}, "and not with"},
+		{mine, Options{Redis: "redis://db/3", Purpose: Command}, ", not redis://"},
+		{mine, Options{DefaultRedis: elsewhere, Purpose: Restore}, ", not redis://"},
 		{mine, Options{Redis: elsewhere, Purpose: Restore}, elsewhere},
 	} {
 		got, _, err := dir.chooseRedis(settings{Redis: c.saved}, c.opts)
@@ -63,12 +63,12 @@ func TestChooseBucket(t *testing.T) {
 	}{
 		{own, Command, "", ownBucket},
 		{own, Command, dir.History() + "/", ownBucket},
-		{own, Command, s3.Bucket, "is served with the bucket"},
+		{own, Command, s3.Bucket, "uses bucket"},
 		{own, Serve, s3.Bucket, s3.Bucket},
 		{s3, Serve, "", s3.Bucket},
 		{s3, Serve, dir.History(), ownBucket},
 		{s3, Command, "", s3.Bucket},
-		{s3, Read, dir.History(), "is served with the bucket"},
+		{s3, Read, dir.History(), "uses bucket"},
 		{copied, Serve, "", "moved or copied"},
 		{copied, Command, "", "moved or copied"},
 		{copied, Serve, s3.Bucket, s3.Bucket},
@@ -87,7 +87,7 @@ func TestUnreadableSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		``:                           "is damaged",
-		`{"format":1,"archive":"A"}`: "is missing",
+		`{"format":1,"archive":"A"}`: "are required",
 		`{"format":2,"redis":{}}`:    "has the format 2",
 	} {
 		dir := Dir(t.TempDir())

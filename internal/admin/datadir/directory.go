@@ -72,7 +72,7 @@ func (d *Directory) scratchPath(name string) (string, error) {
 	if d.scratch == "" {
 		folder, err := os.MkdirTemp("", "evtlog")
 		if err != nil {
-			return "", fmt.Errorf("create a temporary folder to read %s: %w; set TMPDIR to a writable directory", d.dir, err)
+			return "", fmt.Errorf("cannot create a temporary directory for reading %q: %w; set TMPDIR to a writable directory", d.dir, err)
 		}
 		d.scratch = absolute(folder)
 	}
@@ -148,7 +148,7 @@ func (d *Directory) warnOfOldHistory(ctx context.Context) {
 	streams, err := d.dir.streamsInHistory(ctx)
 	knownEmpty := err == nil && len(streams) == 0
 	if !knownEmpty {
-		d.opts.Logger.Warn("the directory has a copy of old records that no erasure reaches; remove it", "copy", d.dir.History(), "bucket", d.Bucket())
+		d.opts.Logger.Warn("erasure does not cover the old history left in the data directory; remove the copy", "copy", d.dir.History(), "bucket", d.Bucket())
 	}
 }
 
@@ -163,8 +163,8 @@ func (d *Directory) checkNoSharedStream(ctx context.Context, rt *runtime.Runtime
 		return nil
 	}
 	return &evtlog.ConfigError{
-		Field: "Redis.URL", Reason: fmt.Sprintf("%s has the stream %s already, and %s was not served with it", d.redis, shared, d.dir),
-		Hint: fmt.Sprintf(`give no Redis URL, or another Redis; only if the archive of that Redis is lost, run "evtlog restore --data %s --redis URL --yes"`, d.dir),
+		Field: "Redis.URL", Reason: fmt.Sprintf("%s already contains a stream %s that does not belong to data directory %q", d.redis, shared, d.dir),
+		Hint: fmt.Sprintf(`omit the Redis URL or use a different Redis (only if that stream's archive is lost, run "evtlog restore --data %s --redis URL --yes")`, d.dir),
 	}
 }
 

@@ -39,5 +39,5 @@ func (d *Directory) checkStreamArchive(ctx context.Context, cfg runtime.StreamCo
 	if !watermark.IsZero() { // the other archive only wraps the directory's archive
 		return nil
 	}
-	return fmt.Errorf("a program stores %s in an archive of its own, and not in %s; use that archive, or remove %s to start the stream again in the directory", cfg.Name, d.dir, marker)
+	return fmt.Errorf("stream %s is stored in a separate archive, not in data directory %q; use that archive, or remove %s to start an empty stream in the directory", cfg.Name, d.dir, marker)
 }

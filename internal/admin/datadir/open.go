@@ -66,7 +66,7 @@ type Options struct {
 // is in use.
 func Open(ctx context.Context, dir Dir, opts Options) (*Directory, error) {
 	if dir == "" {
-		return nil, &evtlog.ConfigError{Field: "dir", Reason: "it is empty", Hint: `name a directory, such as "events"`}
+		return nil, &evtlog.ConfigError{Field: "dir", Reason: "a data directory is required", Hint: `specify a path such as "events"`}
 	}
 	if err := dir.checkUser(os.Geteuid(), opts.Purpose); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (d Dir) checkUser(user int, purpose Purpose) error {
 			continue
 		}
 		if owner := ownerOf(info); owner != 0 {
-			return fmt.Errorf("%s belongs to the user %d, who could not use the files that root writes; run this as that user: sudo -u '#%d' …", path, owner, owner)
+			return fmt.Errorf("cannot run as root: %s belongs to user %d, who could not access files that root creates; run the command with sudo -u '#%d'", path, owner, owner)
 		}
 		break
 	}
@@ -119,11 +119,11 @@ type needsRestoreError struct {
 }
 
 func (e *needsRestoreError) Error() string {
-	return fmt.Sprintf("%s cannot be used: %s; put the right file back, or %s", e.dir, e.reason, e.dir.restoreHint())
+	return fmt.Sprintf("cannot open data directory %q: %s; put the correct file back, or %s", e.dir, e.reason, e.dir.restoreHint())
 }
 
 func (d Dir) restoreHint() string {
-	return fmt.Sprintf(`run "evtlog restore --data %s --yes", with --from if you have a backup`, d)
+	return fmt.Sprintf(`run "evtlog restore --data %s --yes" (add --from BACKUP if you have a backup)`, d)
 }
 
 func (d *Directory) needsRestore(format string, args ...any) error {
@@ -182,10 +182,10 @@ func (d *Directory) createIfNew(ctx context.Context) error {
 		return err
 	}
 	if len(streams) > 0 {
-		return d.needsRestore("it has the history of %s, and %s is missing", streams[0], d.dir.Archive())
+		return d.needsRestore("%s is missing, although the directory contains history for stream %s", d.dir.Archive(), streams[0])
 	}
 	if !d.opts.Purpose.mayConfigure() {
-		return &evtlog.ConfigError{Field: "data", Value: string(d.dir), Reason: "it is not a data directory", Hint: `give the directory of "evtlog serve --data" or embedded.Start, or a backup`}
+		return &evtlog.ConfigError{Field: "data", Value: string(d.dir), Reason: "not a data directory", Hint: `specify a directory created by "evtlog serve --data", "evtlog backup" or embedded.Start`}
 	}
 	return os.MkdirAll(string(d.dir), 0o700)
 }
@@ -209,10 +209,10 @@ func (d *Directory) openFile(path string) error {
 	}
 	file, err := open(path)
 	if errors.Is(err, archive.ErrLocked) {
-		return fmt.Errorf("%s is in use: %w; this needs the directory alone, so stop the server or program that has it", d.dir, archive.ErrLocked)
+		return fmt.Errorf("data directory %q is %w; stop that process and try again", d.dir, archive.ErrLocked)
 	}
 	if errors.Is(err, archive.ErrCorrupt) {
-		return fmt.Errorf("%w: move it out of %s, and %s", err, d.dir, d.dir.restoreHint())
+		return filestore.WithRemedy(err, fmt.Sprintf("move the file out of %s and %s", d.dir, d.dir.restoreHint()))
 	}
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (d *Directory) checkArchive() error {
 		if len(streams) == 0 {
 			return nil
 		}
-		return d.needsRestore("%s is missing, so its Redis and its bucket are unknown", d.dir.Settings())
+		return d.needsRestore("%s is missing, so the directory's Redis and bucket are unknown", d.dir.Settings())
 	}
 	label, err := filestore.Of(d.file).Label()
 	switch {
@@ -241,7 +241,7 @@ func (d *Directory) checkArchive() error {
 	case label != d.saved.Archive:
 		return d.needsRestore("%s was replaced by another file", d.dir.Archive())
 	case d.saved.Restoring && !d.isRestoring():
-		return fmt.Errorf("the restore of %s has not finished; repeat it: %s", d.dir, d.dir.restoreHint())
+		return fmt.Errorf("data directory %q contains an unfinished restore; %s", d.dir, d.dir.restoreHint())
 	}
 	return nil
 }
@@ -261,7 +261,7 @@ func (d *Directory) save(s settings) error {
 		return nil
 	}
 	if err := d.dir.writeSettings(s); err != nil {
-		return fmt.Errorf("store how %s is served: %w", d.dir, err)
+		return fmt.Errorf("cannot save the settings of data directory %q: %w", d.dir, err)
 	}
 	d.saved = s
 	return nil
@@ -275,7 +275,7 @@ func (d *Directory) openBucket() (err error) {
 	}
 	isExternalFolder := d.bucket != ownBucket && !objectstore.IsURL(d.bucket)
 	if isExternalFolder && d.bucket == d.saved.Bucket && isAbsent(d.bucket) {
-		return fmt.Errorf("%s is served with the bucket %s, which is missing; mount it, or serve the directory with its new place as archive.bucket", d.dir, d.bucket)
+		return fmt.Errorf("data directory %q uses bucket %s, which is missing; mount the bucket, or start the server with archive.bucket set to its new location", d.dir, d.bucket)
 	}
 	if d.opts.Purpose.readOnly() && d.bucket == ownBucket && isAbsent(d.dir.History()) {
 		d.emptyHistory, err = d.scratchPath("missing-history")
@@ -320,7 +320,7 @@ func (d *Directory) checkArchiveReachesBucket(ctx context.Context) error {
 		if !w.IsZero() {
 			return d.needsRestore("%s is older than the records of %s in %s", d.dir.Archive(), stream, d.Bucket())
 		}
-		incomplete = &needsRestoreError{dir: d.dir, reason: fmt.Sprintf("%s has the stream %s, and %s does not", d.Bucket(), stream, d.dir.Archive()), keepsArchive: true}
+		incomplete = &needsRestoreError{dir: d.dir, reason: fmt.Sprintf("bucket %s contains stream %s, which is missing from %s", d.Bucket(), stream, d.dir.Archive()), keepsArchive: true}
 	}
 	return incomplete
 }
@@ -353,9 +353,9 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	restore := fmt.Sprintf(`choose an empty one; only if the archive that wrote it is lost, run "evtlog restore --data %s --bucket BUCKET --yes"`, d.dir)
+	restore := fmt.Sprintf(`use an empty bucket (only if the archive that wrote this bucket is lost, run "evtlog restore --data %s --bucket BUCKET --yes")`, d.dir)
 	if d.saved.Backup && len(inBucket) > 0 {
-		return reject(fmt.Sprintf("%s is a backup, and this may be the bucket of its original", d.dir), restore)
+		return reject(fmt.Sprintf("data directory %q is a backup, and the original may still be using this bucket", d.dir), restore)
 	}
 	for _, stream := range inBucket {
 		behind, err := d.isBehindBucket(ctx, stream)
@@ -363,7 +363,7 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 			return err
 		}
 		if behind {
-			return reject(fmt.Sprintf("it has records of %s that %s has never had", stream, d.dir), restore)
+			return reject(fmt.Sprintf("the bucket contains records of %s that data directory %q never stored", stream, d.dir), restore)
 		}
 	}
 	archived, err := d.file.Streams()
@@ -379,7 +379,7 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 			return err
 		}
 		if uploaded.Less(s.Floor.Dropped) {
-			return reject(fmt.Sprintf("it lacks older records of %s", s.Name), fmt.Sprintf(`fill it first: run "evtlog backup --data %[1]s --to COPY", then "evtlog restore --from COPY --data %[1]s --bucket BUCKET --yes"`, d.dir))
+			return reject(fmt.Sprintf("the bucket is missing older records of %s", s.Name), fmt.Sprintf(`copy them first with "evtlog backup --data %[1]s --to COPY" and then "evtlog restore --from COPY --data %[1]s --bucket BUCKET --yes"`, d.dir))
 		}
 	}
 	return nil

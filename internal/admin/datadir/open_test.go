@@ -79,8 +79,8 @@ func onBucket(bucket string) Options {
 func TestNewBucketMustContinueTheArchive(t *testing.T) {
 	t.Parallel()
 	dir, other := withHistory(t), withHistory(t)
-	wantError(t, use(t, dir, onBucket(t.TempDir()), nil), "fill it first")
-	wantError(t, use(t, dir, onBucket(other.History()), nil), "another archive's")
+	wantError(t, use(t, dir, onBucket(t.TempDir()), nil), "copy them first")
+	wantError(t, use(t, dir, onBucket(other.History()), nil), "belongs to a different archive")
 	wantError(t, use(t, Dir(t.TempDir()), onBucket(other.History()), nil), "evtlog restore")
 
 	moved := filepath.Join(t.TempDir(), "moved")
@@ -91,7 +91,7 @@ func TestNewBucketMustContinueTheArchive(t *testing.T) {
 		check(t, rt.Stop(t.Context()))
 	}))
 	check(t, os.Rename(moved, moved+".unmounted"))
-	wantError(t, use(t, dir, Options{}, nil), "mount it")
+	wantError(t, use(t, dir, Options{}, nil), "mount the bucket")
 }
 
 func TestUnfinishedRestoreIsNotServed(t *testing.T) {
@@ -102,9 +102,9 @@ func TestUnfinishedRestoreIsNotServed(t *testing.T) {
 	wantError(t, use(t, dir, Options{}, nil), "archive.db is missing")
 
 	check(t, use(t, dir, Options{Purpose: Restore}, func(d *Directory) {
-		wantError(t, d.FinishRestore(t.Context()), "has the stream a/b")
+		wantError(t, d.FinishRestore(t.Context()), "contains stream a/b")
 	}))
-	wantError(t, use(t, dir, Options{}, nil), "has not finished")
+	wantError(t, use(t, dir, Options{}, nil), "unfinished restore")
 }
 
 func TestCommandCreatesNoDirectory(t *testing.T) {
@@ -126,7 +126,7 @@ func TestRootLeavesAnotherUsersDirectoryAlone(t *testing.T) {
 		wantError(t, use(t, dir, Options{Purpose: Command}, nil), "sudo -u '#65532'")
 	}
 	for _, purpose := range []Purpose{Serve, Command, Restore, DryRestore} {
-		wantError(t, dir.checkUser(0, purpose), "run this as that user")
+		wantError(t, dir.checkUser(0, purpose), "run the command with sudo -u")
 	}
 	check(t, dir.checkUser(0, Read))
 	check(t, dir.checkUser(65532, Command))

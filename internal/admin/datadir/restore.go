@@ -171,7 +171,7 @@ func (d *Directory) FinishRestore(ctx context.Context) error {
 	}
 	err := d.checkArchiveReachesBucket(ctx)
 	if lost, ok := errors.AsType[*needsRestoreError](err); ok && lost.keepsArchive {
-		return fmt.Errorf("the selected streams are restored, but %s cannot be used yet: %s; restore the remaining streams", d.dir, lost.reason)
+		return fmt.Errorf("the selected streams were restored, but data directory %q cannot be used yet: %s; restore the remaining streams", d.dir, lost.reason)
 	}
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func makePrivateFolder(folder string) error {
 		return err
 	}
 	if !info.IsDir() {
-		return fmt.Errorf("%s is not a directory; move it away", folder)
+		return fmt.Errorf("%s is not a directory; rename or remove the file", folder)
 	}
 	if err := os.Chmod(folder, 0o700); err != nil {
 		return err
@@ -68,7 +68,7 @@ func makePrivateFolder(folder string) error {
 	hasUserIDs := os.Geteuid() >= 0
 	isPrivate := ownerOf(info) == os.Geteuid() && info.Mode().Perm() == 0o700
 	if hasUserIDs && !isPrivate {
-		return fmt.Errorf("other users could enter %s (owner %d, mode %s); remove it, or use a file system with Unix permissions", folder, ownerOf(info), info.Mode())
+		return fmt.Errorf("%s is accessible to other users (owner %d, mode %s); remove it, or use a file system with Unix permissions", folder, ownerOf(info), info.Mode())
 	}
 	return nil
 }
@@ -130,13 +130,13 @@ func linkedSocketPath(folder string) (path string, release func(), err error) {
 	path = filepath.Join(folder, socketName)
 	alias, err := os.MkdirTemp("", "evtlog")
 	if err != nil {
-		return "", nil, fmt.Errorf("%s is too long for a socket: %w", path, err)
+		return "", nil, fmt.Errorf("socket path %s is too long, and creating a shorter link failed: %w", path, err)
 	}
 	release = func() { _ = os.RemoveAll(alias) }
 	link := filepath.Join(alias, "d")
 	if err := os.Symlink(folder, link); err != nil {
 		release()
-		return "", nil, fmt.Errorf("%s is too long for a socket: %w", path, err)
+		return "", nil, fmt.Errorf("socket path %s is too long, and creating a shorter link failed: %w", path, err)
 	}
 	return filepath.Join(link, socketName), release, nil
 }

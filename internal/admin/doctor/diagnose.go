@@ -53,15 +53,15 @@ func diagnoseOpen(addr string, err error) []Diagnosis {
 		version *redislog.VersionError
 		format  *redislog.FormatError
 	)
-	reachable := Diagnosis{Check: "redis", State: OK, Detail: "replies at " + addr}
+	reachable := Diagnosis{Check: "redis", State: OK, Detail: "reachable at " + addr}
 	switch {
 	case err == nil:
-		return []Diagnosis{reachable, {Check: "wire format", State: OK, Detail: "Redis has the wire format of this version"}}
+		return []Diagnosis{reachable, {Check: "wire format", State: OK, Detail: "compatible with this version of evtlog"}}
 	case errors.As(err, &version):
-		reachable.Detail = "replies at " + version.Addr
+		reachable.Detail = "reachable at " + version.Addr
 		return []Diagnosis{reachable, failedWith("version", err)}
 	case errors.As(err, &format):
-		reachable.Detail = "replies at " + format.Addr
+		reachable.Detail = "reachable at " + format.Addr
 		return []Diagnosis{reachable, failedWith("wire format", err)}
 	}
 	return []Diagnosis{failedWith("redis", err)}
@@ -71,16 +71,16 @@ func diagnoseOpen(addr string, err error) []Diagnosis {
 func diagnoseServer(i redislog.ServerInfo) []Diagnosis {
 	version := Diagnosis{Check: "version", State: OK, Detail: i.Version}
 	if i.Version == "" {
-		version = Diagnosis{Check: "version", State: Unknown, Detail: "Redis does not report it", Next: "let this user run INFO"}
+		version = Diagnosis{Check: "version", State: Unknown, Detail: "Redis did not report its version", Next: "allow the Redis user to run INFO"}
 	}
 	role := Diagnosis{Check: "role", State: OK, Detail: fmt.Sprintf("%s, %s, %d replicas", i.Role, i.Mode, max(i.Replicas, 0))}
 	switch {
 	case i.Role == "" || i.Mode == "":
-		role = Diagnosis{Check: "role", State: Unknown, Detail: "Redis does not report it"}
+		role = Diagnosis{Check: "role", State: Unknown, Detail: "Redis did not report its role"}
 	case i.Role != "master":
 		role = failed("role", "this Redis is a "+i.Role+" and rejects appends", "point the URL at the primary")
 	case i.Mode != "standalone" && i.Mode != "cluster":
-		role = failed("role", "Redis is in mode "+i.Mode+", which is not supported", "use a single primary")
+		role = failed("role", "Redis runs in "+i.Mode+" mode, which is not supported", "connect to a standalone primary or a Redis Cluster")
 	}
 	list := []Diagnosis{version, role, diagnosePersistence(i), diagnoseEviction(i)}
 	for _, watermark := range i.Warnings {
@@ -96,38 +96,42 @@ func diagnosePersistence(i redislog.ServerInfo) Diagnosis {
 	const check = "persistence"
 	switch {
 	case i.AppendOnly == "":
-		return Diagnosis{Check: check, State: Unknown, Detail: "Redis does not report it", Next: "see appendonly and save in its configuration"}
+		return Diagnosis{Check: check, State: Unknown, Detail: "Redis did not report its persistence settings", Next: "check appendonly and save in the Redis configuration"}
 	case i.AppendOnly == "yes":
 		return Diagnosis{Check: check, State: OK, Detail: "appendonly yes, appendfsync " + i.AppendFsync}
 	case i.Save == "":
-		return failed(check, "nothing is persisted: a restart of Redis loses the records that are not archived", "set appendonly yes")
+		return failed(check, "persistence is disabled, so a Redis restart loses all unarchived records", "set appendonly yes")
 	}
-	return Diagnosis{Check: check, State: Warning, Detail: "snapshots only (save " + i.Save + "): a restart loses the records appended since the last one", Next: "set appendonly yes"}
+	return Diagnosis{Check: check, State: Warning, Detail: "snapshots only (save " + i.Save + "), so a Redis crash loses unarchived records appended since the last snapshot", Next: "set appendonly yes"}
 }
 
 func diagnoseEviction(i redislog.ServerInfo) Diagnosis {
 	const check, next = "eviction", "set maxmemory-policy noeviction"
 	switch p := i.MaxMemoryPolicy; {
 	case p == "":
-		return Diagnosis{Check: check, State: Unknown, Detail: "Redis does not report its policy", Next: next}
+		return Diagnosis{Check: check, State: Unknown, Detail: "Redis did not report its eviction policy", Next: next}
 	case p == "noeviction":
 		return Diagnosis{Check: check, State: OK, Detail: p}
 	case i.MaxMemory == 0:
-		return Diagnosis{Check: check, State: Warning, Detail: p + ", and no memory limit yet: with one, it evicts", Next: next}
+		return Diagnosis{Check: check, State: Warning, Detail: p + " will evict Redis keys if maxmemory is ever set", Next: next}
 	case strings.HasPrefix(p, "allkeys-"):
-		return failed(check, p+" evicts whole streams with their groups", next)
+		return failed(check, p+" can evict entire streams and their consumer groups", next)
 	default:
-		return Diagnosis{Check: check, State: Warning, Detail: p + " evicts leases, and two members may then hold one name", Next: next}
+		return Diagnosis{Check: check, State: Warning, Detail: p + " can evict leases, which would let two consumers use the same name", Next: next}
 	}
 }
 
 // diagnoseClock evaluates clock skew. ahead is the Redis clock minus the local clock.
 func diagnoseClock(ahead time.Duration) Diagnosis {
-	d := Diagnosis{Check: "clock", State: OK, Detail: fmt.Sprintf("the clocks are %s apart", ahead.Abs().Round(time.Millisecond))}
+	d := Diagnosis{Check: "clock", State: OK, Detail: fmt.Sprintf("the Redis clock and the local clock differ by %s", ahead.Abs().Round(time.Millisecond))}
 	if ahead.Abs() >= clockSkewWarning {
 		d.State = Warning
-		d.Detail = fmt.Sprintf("the clock of Redis is %s ahead of this one", ahead.Round(time.Millisecond))
-		d.Next = "set both by NTP"
+		direction := "ahead of"
+		if ahead < 0 {
+			direction = "behind"
+		}
+		d.Detail = fmt.Sprintf("the Redis clock is %s %s the local clock", ahead.Abs().Round(time.Millisecond), direction)
+		d.Next = "synchronize both clocks with NTP"
 	}
 	if ahead.Abs() >= clockSkewFailure {
 		return failed(d.Check, d.Detail, d.Next)
@@ -155,21 +159,21 @@ type streamFacts struct {
 
 // diagnoseStream evaluates one stream and its groups.
 func diagnoseStream(f streamFacts) []Diagnosis {
-	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%d records in Redis, last %s", f.info.Length, idAndTime(f.info.Last))}
+	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%d records in Redis, last ID %s", f.info.Length, idAndTime(f.info.Last))}
 	switch ahead := f.info.Last.Time().Sub(f.now); {
 	case !f.info.Last.IsZero() && ahead > clockSkewFailure:
-		d = failed(d.Check, fmt.Sprintf("the last id %s is %s ahead of this clock: records appended now are found in windows of that later time", f.info.Last, ahead.Round(time.Second)), "set the clock right")
+		d = failed(d.Check, fmt.Sprintf("the last ID %s is %s ahead of the local clock, so new records receive future timestamps and reads by time can miss them", f.info.Last, ahead.Round(time.Second)), "synchronize the clocks of this machine and all writers with NTP")
 	case f.isDeadLetterStream && f.info.Length > 0:
 		d.State = Warning
-		d.Next = "evtlog dead ls " + strings.TrimSuffix(f.name, ".dead")
-		d.Detail = fmt.Sprintf("%d records about dead letters", f.info.Length)
+		d.Next = fmt.Sprintf(`run "evtlog dead list %s"`, strings.TrimSuffix(f.name, ".dead"))
+		d.Detail = fmt.Sprintf("%d records of dead letters and their retries or drops", f.info.Length)
 	}
 	list := []Diagnosis{d}
 	if f.hasArchive {
 		list = append(list, diagnoseArchived(f))
 	}
 	if f.removedUnarchived() {
-		detail := fmt.Sprintf("records were removed before they were archived: the archive ends at %s, and Redis does not have the last record, %s", idAndTime(f.archivedThrough()), f.info.Last)
+		detail := fmt.Sprintf("records were removed before they were archived: the archive ends at %s, and the last record, %s, is no longer in Redis", idAndTime(f.archivedThrough()), f.info.Last)
 		list = append(list, failed("records "+f.name, detail, useRetention))
 	}
 	for _, l := range f.lags {
@@ -179,7 +183,7 @@ func diagnoseStream(f streamFacts) []Diagnosis {
 }
 
 // useRetention is the advice for a stream from which another Redis client removes records.
-const useRetention = "use a retention in place of MAXLEN, XTRIM, XDEL, XDELEX and XACKDEL"
+const useRetention = "use evtlog's retention setting instead of MAXLEN, XTRIM, XDEL, XDELEX or XACKDEL"
 
 func (f streamFacts) archivedThrough() evtid.ID {
 	return evtid.Later(f.watermark, f.publishedWatermark)
@@ -197,11 +201,11 @@ func diagnoseArchived(f streamFacts) Diagnosis {
 	check := "archived " + f.name
 	switch {
 	case f.watermark.Less(f.publishedWatermark):
-		return failed(check, fmt.Sprintf("the archive ends at %q, and the watermark published in Redis is %s: it is another archive, or an older copy", f.watermark, f.publishedWatermark), "name the right archive, or run evtlog restore")
+		return failed(check, fmt.Sprintf("wrong or outdated archive: it ends at %q, but Redis reports records archived up to %s", f.watermark, f.publishedWatermark), `specify the correct archive, or run "evtlog restore"`)
 	case f.info.Last.Less(f.watermark):
-		return Diagnosis{Check: check, State: Warning, Detail: fmt.Sprintf("the stream ends at %q, below the watermark %s: it was deleted or set back", f.info.Last, f.watermark), Next: "see that the writer appends above the watermark"}
+		return Diagnosis{Check: check, State: Warning, Detail: fmt.Sprintf("the stream was deleted or rolled back in Redis: it ends at %q, but the archive ends at %s", f.info.Last, f.watermark), Next: "check that new records receive higher IDs than the archived ones"}
 	case f.watermark.IsZero() && !f.info.Last.IsZero():
-		return Diagnosis{Check: check, State: Warning, Detail: "nothing is archived", Next: "see that an archiver runs for this stream"}
+		return Diagnosis{Check: check, State: Warning, Detail: "no records have been archived", Next: "check that a server or program has opened the stream for writing with this archive"}
 	}
 	behind := time.Duration(0)
 	if f.watermark.Less(f.info.Last) {
@@ -214,15 +218,15 @@ func diagnoseArchived(f streamFacts) Diagnosis {
 // ones.
 func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	check := "group " + f.name + "/" + l.Group
-	d := Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d records behind, %d of them pending", l.Records, l.Pending)}
+	d := Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d records behind (%d pending)", l.Records, l.Pending)}
 	if l.Behind > 0 {
-		d.Detail += fmt.Sprintf(", the oldest %s old", (l.Behind + l.Delay).Round(time.Second))
+		d.Detail += fmt.Sprintf(", the oldest is %s old", (l.Behind + l.Delay).Round(time.Second))
 	}
 	if l.Delay > 0 {
-		d.Detail += "; " + DelayText(l)
+		d.Detail += ", " + DelayText(l)
 	}
 	if l.Exact && l.NotDueMore {
-		d.Detail += "; " + l.NotDueWhy
+		d.Detail += ", " + l.NotDueWhy
 		if l.Lagging && !f.hasArchive {
 			d.State = Unknown
 			d.Next = CountInArchive
@@ -230,7 +234,7 @@ func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	}
 	if !l.Exact {
 		d.State = Unknown
-		d.Detail = "at least " + d.Detail + "; " + l.Why
+		d.Detail = "at least " + d.Detail + ", count incomplete: " + l.Why
 	}
 	if l.Lagging && !f.hasArchive && (l.Delay == 0 || !l.Exact) { // a delayed group may lag permanently
 		d.State = Warning
@@ -243,17 +247,17 @@ func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	}
 	if !l.MissedTo.IsZero() {
 		missed := MissedText(f.name, l)
-		return failed(check, d.Detail+"; "+missed, d.Next)
+		return failed(check, d.Detail+", "+missed, d.Next)
 	}
 	return d
 }
 
 // CountInArchive is the advice for a count that is incomplete because no archive was available.
-const CountInArchive = "name the archive with --server, --data, --archive or --nodes"
+const CountInArchive = "specify the archive with --server, --data, --archive or --nodes"
 
 // DelayText describes how many records are waiting for a group's delivery delay.
 func DelayText(l runtime.Lag) string {
-	text := fmt.Sprintf("%d records wait for the delay of %s", l.NotDue, l.Delay)
+	text := fmt.Sprintf("%d records are waiting for the %s delivery delay", l.NotDue, l.Delay)
 	if l.NotDueMore {
 		return "at least " + text
 	}
@@ -266,8 +270,8 @@ func MissedText(stream string, l runtime.Lag) string {
 	if !l.MissedAfter.IsZero() {
 		from = l.MissedAfter.String()
 	}
-	return fmt.Sprintf("the group has missed records after %[1]s up to %[2]s, because only other programs used it; "+
-		"evtlog group seek %[3]s %[4]s --to %[1]s lets an evtlog consumer read them from the archive, and any seek clears this note", from, l.MissedTo, stream, l.Group)
+	return fmt.Sprintf("the group missed the records after %[1]s up to %[2]s while only other Redis clients were using it; "+
+		`run "evtlog group seek %[3]s %[4]s --to %[1]s" to deliver them from the archive to an evtlog consumer (any seek clears this message)`, from, l.MissedTo, stream, l.Group)
 }
 
 // UnattendedText returns the warning for a lagging group whose catch-up stream no consumer reads.
@@ -293,7 +297,7 @@ func diagnoseNodes(nodes []node) (list []Diagnosis) {
 			list = append(list, Diagnosis{Check: check, State: Failed, Detail: n.err.Error(), Err: errors.Join(n.err, evtlog.ErrUnavailable)})
 			continue
 		case FailingChecks(n.status) != "":
-			list = append(list, failed(check, FailingChecks(n.status), "evtlog archive status"))
+			list = append(list, failed(check, FailingChecks(n.status), `run "evtlog archive status"`))
 		default:
 			list = append(list, Diagnosis{Check: check, State: OK, Detail: n.status.Node + " is " + n.status.State})
 		}
@@ -304,18 +308,18 @@ func diagnoseNodes(nodes []node) (list []Diagnosis) {
 		}
 	}
 	if leader == "" {
-		return append(list, Diagnosis{Check: "leader", State: Failed, Detail: "no node that replied knows a leader: nothing can be archived", Next: "start the nodes that are missing", Err: replicaapi.ErrNoLeader})
+		return append(list, Diagnosis{Check: "leader", State: Failed, Detail: "no reachable node reports a leader, and archiving requires one", Next: "start the archive nodes that are down", Err: replicaapi.ErrNoLeader})
 	}
-	return append(list, Diagnosis{Check: "leader", State: OK, Detail: leader + " leads"})
+	return append(list, Diagnosis{Check: "leader", State: OK, Detail: leader + " is the leader"})
 }
 
 // diagnoseFile turns the result of opening a local archive file into a diagnosis.
 func diagnoseFile(path string, err error) Diagnosis {
 	switch {
 	case err == nil:
-		return Diagnosis{Check: "archive", State: OK, Detail: path + " can be read"}
+		return Diagnosis{Check: "archive", State: OK, Detail: path + " is readable"}
 	case errors.Is(err, archive.ErrLocked):
-		return Diagnosis{Check: "archive", State: Unknown, Detail: path + " is in use by another process", Next: "if that is a server, give --server or --data"}
+		return Diagnosis{Check: "archive", State: Unknown, Detail: path + " is locked by another process", Next: "if that process is an evtlog server, use --server or --data"}
 	}
 	return failedWith("archive", err)
 }

@@ -100,7 +100,7 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	defer redis.Close()
 	list := diagnoseOpen(redis.Addr(), nil)
 	if subject.Redis.URL == redislog.InProcessURL {
-		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive, except in streams with batch durability, where a crash loses unarchived records"})
+		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive (streams with batch durability can lose unarchived records in a crash)"})
 		list = append(list, checkMemory(ctx, redis, rt.Health()))
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
@@ -180,7 +180,7 @@ func (c Checkup) checkStreams(ctx context.Context, sys *operation.System, rt *ru
 		}
 	}
 	if len(list) == 0 {
-		list = append(list, Diagnosis{Check: "streams", State: OK, Detail: "Redis has no streams"})
+		list = append(list, Diagnosis{Check: "streams", State: OK, Detail: "no streams found"})
 	}
 	return list
 }

@@ -30,18 +30,18 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 	}
 	name := log.Stream()
 	list := []Diagnosis{
-		{Check: "adds", State: OK, Detail: fmt.Sprintf("the keys %s*, %s* and {emq}:*; producers, records and groups stay as they are", name.Prefix(), name.Dead().Key())},
-		{Check: "trims", State: OK, Detail: "only with a retention or an expiry, or to erase; other programs cannot read trimmed records from Redis"},
+		{Check: "adds", State: OK, Detail: fmt.Sprintf("evtlog adds the Redis keys %s*, %s* and {emq}:*, and leaves producers, records and groups unchanged", name.Prefix(), name.Dead().Key())},
+		{Check: "trims", State: OK, Detail: "evtlog trims only for retention, expiry or erasure, after which other Redis clients cannot read the trimmed records"},
 	}
 	for _, g := range groups {
 		if !g.HasCatchUp {
-			list = append(list, Diagnosis{Check: "trims", State: OK, Detail: fmt.Sprintf("only records that the group %q has read and acknowledged", g.Name)})
+			list = append(list, Diagnosis{Check: "trims", State: OK, Detail: fmt.Sprintf("evtlog trims only records that group %q has read and acknowledged", g.Name)})
 		}
 	}
 	if removed := info.EntriesAdded - info.Length; removed > 0 && trimmed.IsZero() {
 		list = append(list, Diagnosis{
 			Check: "trims", State: Warning, Next: useRetention,
-			Detail: fmt.Sprintf("another program has removed %d records, and may remove new ones before they are archived", removed),
+			Detail: fmt.Sprintf("another Redis client has removed %d records, and may remove new records before they are archived", removed),
 		})
 	}
 	return append(list, diagnoseArchivable(log.Unarchivable(ctx, evtid.Max)))
@@ -117,15 +117,15 @@ func addStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts)
 	switch {
 	case !f.failed.ID.IsZero():
 		d.State = Warning
-		d.Detail += "; " + f.describeFailed()
-		d.Next = fmt.Sprintf(`see "evtlog pending ls %s --group %s"; "pending retry" and "pending dead-letter" release a record`, stream, lag.Group)
+		d.Detail += ", " + f.describeFailed()
+		d.Next = fmt.Sprintf(`run "evtlog pending list %s --group %s", then release the record with "evtlog pending retry" or "evtlog pending dead-letter"`, stream, lag.Group)
 	case lag.Paused:
-		d.Detail += "; it is paused"
+		d.Detail += ", the group is paused"
 	case lag.Behind < stuckRecordAge:
 	case f.oldest.ID.IsZero():
-		d.Detail += fmt.Sprintf("; its next record is %s", lag.Oldest)
+		d.Detail += fmt.Sprintf(", the next record is %s", lag.Oldest)
 	default:
-		d.Detail += fmt.Sprintf("; the member %s has not finished %s", f.oldest.Member, recordAndKey(f.oldest))
+		d.Detail += fmt.Sprintf(", consumer %s has not finished %s", f.oldest.Member, recordAndKey(f.oldest))
 	}
 	return d
 }
@@ -135,12 +135,12 @@ func (f pendingFacts) describeFailed() string {
 	if f.partial {
 		atLeast = "at least "
 	}
-	text := fmt.Sprintf("%s is stuck at attempt %d: %q; next try %sZ", recordAndKey(p), p.Attempts, p.LastError, p.NextTry.UTC().Format(timearg.Layout))
+	text := fmt.Sprintf("%s is stuck at attempt %d: %q, next attempt at %sZ", recordAndKey(p), p.Attempts, p.LastError, p.NextTry.UTC().Format(timearg.Layout))
 	if f.blockedCount > 0 {
-		text += fmt.Sprintf("; records that wait for it: %s%d", atLeast, f.blockedCount)
+		text += fmt.Sprintf(", records blocked behind it: %s%d", atLeast, f.blockedCount)
 	}
 	if f.otherFailures > 0 {
-		text += fmt.Sprintf("; other failed records: %s%d", atLeast, f.otherFailures)
+		text += fmt.Sprintf(", other failed records: %s%d", atLeast, f.otherFailures)
 	}
 	return text
 }
@@ -149,7 +149,7 @@ func recordAndKey(p runtime.PendingRecord) string {
 	if p.Key() == "" {
 		return "record " + p.ID.String()
 	}
-	return fmt.Sprintf("record %s with the key %q", p.ID, p.Key())
+	return fmt.Sprintf("record %s (key %q)", p.ID, p.Key())
 }
 
 // checkBucket probes the bucket. If the probe fails, the streams are checked without the bucket.
@@ -158,7 +158,7 @@ func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
 		return nil
 	}
 	if s.BucketReadOnly {
-		return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " is only read; write access is tested while a server runs on the directory"}}
+		return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " is open read-only (write access is tested only while a server runs on the data directory)"}}
 	}
 	if err := s.Bucket.Check(ctx); err != nil {
 		if s.Archive != nil {
@@ -166,7 +166,7 @@ func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
 		}
 		return []Diagnosis{failedWith("bucket", err)}
 	}
-	return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " can be written, and has conditional writes"}}
+	return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " is writable and supports conditional writes"}}
 }
 
 // checkUploads verifies that the bucket reaches the records that the archive has dropped, and is
@@ -198,19 +198,19 @@ func diagnoseUploads(check string, f archive.Floor, usage archive.BucketUsage, w
 		for _, gap := range f.Lost {
 			gaps = append(gaps, fmt.Sprintf("after %s up to %s", idAndTime(gap.First.Prev()), idAndTime(gap.Last)))
 		}
-		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore lacked the records " + strings.Join(gaps, ", and "), Next: "let readers continue after them"})
+		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore could not recover the records " + strings.Join(gaps, ", and "), Next: "resume readers after the missing records"})
 	}
 	switch dropped := f.NeedsBucket(); {
 	case dropped && usage.Location == "":
-		return append(list, Diagnosis{Check: check, State: Unknown, Detail: "the records up to " + idAndTime(f.Dropped) + " are in a bucket", Next: "check it with --bucket"})
+		return append(list, Diagnosis{Check: check, State: Unknown, Detail: "the records up to " + idAndTime(f.Dropped) + " are in a bucket", Next: "add --bucket to check these records"})
 	case dropped && usage.Last.Less(f.Dropped):
-		return append(list, failed(check, fmt.Sprintf("the bucket ends at %q, but the archive has dropped the records up to %s", usage.Last, f.Dropped), "name the right bucket"))
+		return append(list, failed(check, fmt.Sprintf("the bucket is missing records: it ends at %q, but the archive has moved records up to %s to a bucket", usage.Last, f.Dropped), "specify the correct bucket"))
 	case watermark.Less(usage.Last):
-		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", watermark, usage.Last), "run evtlog restore"))
+		return append(list, failed(check, fmt.Sprintf("the archive is older than the bucket: the archive ends at %q and the bucket at %s", watermark, usage.Last), `run "evtlog restore"`))
 	case usage.Objects > 0:
 		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", usage.Bytes, usage.Objects, idAndTime(usage.Last), watermark.Time().Sub(usage.Last.Time()))})
 	case usage.Location != "" && !watermark.IsZero():
-		return append(list, Diagnosis{Check: check, State: Warning, Detail: "nothing is uploaded", Next: "wait for upload_every, or give the writer this bucket"})
+		return append(list, Diagnosis{Check: check, State: Warning, Detail: "no records have been uploaded yet", Next: "wait for the next upload (upload_every), or check that the archiving process uses this bucket"})
 	}
 	return list
 }

@@ -27,11 +27,11 @@ func TestStuckRecordIsNamed(t *testing.T) {
 		text    string
 	}{
 		"at work":      {runtime.Lag{Oldest: id}, []runtime.PendingRecord{running}, OK, ""},
-		"failing":      {runtime.Lag{Oldest: id}, []runtime.PendingRecord{failing}, Warning, `with the key "ada" is stuck at attempt 3: "frozen"`},
-		"blocks a key": {old, []runtime.PendingRecord{failing, waiting}, Warning, "records that wait for it: 1"},
-		"hanging":      {old, []runtime.PendingRecord{running}, OK, "the member m has not finished record " + id.String() + ` with the key "ada"`},
-		"no member":    {old, nil, OK, "its next record is " + id.String()},
-		"paused":       {runtime.Lag{Oldest: id, Behind: time.Hour, Paused: true}, nil, OK, "it is paused"},
+		"failing":      {runtime.Lag{Oldest: id}, []runtime.PendingRecord{failing}, Warning, `(key "ada") is stuck at attempt 3: "frozen"`},
+		"blocks a key": {old, []runtime.PendingRecord{failing, waiting}, Warning, "records blocked behind it: 1"},
+		"hanging":      {old, []runtime.PendingRecord{running}, OK, "consumer m has not finished record " + id.String() + ` (key "ada")`},
+		"no member":    {old, nil, OK, "the next record is " + id.String()},
+		"paused":       {runtime.Lag{Oldest: id, Behind: time.Hour, Paused: true}, nil, OK, "the group is paused"},
 	} {
 		var facts pendingFacts
 		for _, p := range c.pending {

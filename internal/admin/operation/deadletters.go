@@ -125,7 +125,7 @@ func (sel Selection) apply(ctx context.Context, sys *System, all bool, action de
 		}
 		letters, readErr := sel.read(ctx, s, all, sys.maxDeadLetterBytes())
 		if s.Admin().Archive() == nil && errors.Is(readErr, evtlog.ErrUnreachable) {
-			readErr = fmt.Errorf("%w: give --server, --data, --nodes or --archive for these older dead letters", readErr)
+			readErr = fmt.Errorf("%w (for older dead letters, use --server, --data, --nodes or --archive)", readErr)
 		} else if readErr != nil {
 			return nil, readErr
 		}
@@ -194,7 +194,7 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 			size += deadLetterOverhead + len(l.Reason) + evtlog.Size(l.Fields)
 		}
 		if size > maxBytes {
-			return nil, fmt.Errorf("the newest %d selected dead letters have more than the %d bytes that a server reads at once, so nothing was done; select fewer with --to, --group or --limit", len(letters), maxBytes)
+			return nil, fmt.Errorf("selection is too large, so nothing was changed: the newest %d dead letters exceed the server's limit of %d bytes; select fewer with --to, --group or --limit", len(letters), maxBytes)
 		}
 		reachedLimit := sel.Limit > 0 && len(letters) == sel.Limit
 		foundAllIDs := len(sel.IDs) > 0 && len(unseen) == 0
@@ -204,7 +204,7 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 	}
 	switch {
 	case len(unseen) > 0:
-		return letters, fmt.Errorf(`dead letter %s: %w among the selected dead letters; "evtlog dead ls --all" lists their ids`, unseen[0], ErrNotFound)
+		return letters, fmt.Errorf(`dead letter %s %w in the selection; run "evtlog dead list %s --all" to see the IDs`, unseen[0], ErrNotFound, sel.Stream)
 	case matched:
 		return letters, nil
 	}
@@ -249,10 +249,10 @@ func applyInBatches(ctx context.Context, s *runtime.Stream, letters []runtime.De
 		return cmp.Or(cmp.Compare(a.Group, b.Group), a.Origin.Compare(b.Origin))
 	})
 	for done := 0; done < len(letters); {
-		tier.Progress(ctx, fmt.Sprintf("%d of %d dead letters are done", done, len(letters)))
+		tier.Progress(ctx, fmt.Sprintf("processed %d of %d dead letters", done, len(letters)))
 		batch := firstBatch(letters[done:])
 		if err := action(ctx, s.Group(batch[0].Group), batch); err != nil {
-			return fmt.Errorf("at least %d of %d dead letters are done, repeat this for the rest: %w", done, len(letters), err)
+			return fmt.Errorf("stopped after at least %d of %d dead letters (running the command again processes the rest): %w", done, len(letters), err)
 		}
 		done += len(batch)
 	}

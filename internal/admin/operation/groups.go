@@ -96,7 +96,7 @@ func findGroup(ctx context.Context, s *runtime.Stream, name string) (Group, erro
 	}
 	i := slices.IndexFunc(lags, func(l runtime.Lag) bool { return l.Group == name })
 	if i < 0 {
-		return Group{}, fmt.Errorf("group %s of stream %s: %w; it is created by its first consumer", name, s.Name(), ErrNotFound)
+		return Group{}, fmt.Errorf("group %q %w in stream %s; check the name, or start a consumer to create the group", name, ErrNotFound, s.Name())
 	}
 	return describeGroup(ctx, s, lags[i])
 }
@@ -215,7 +215,7 @@ func (op RemoveMember) chooseSuccessor(members []runtime.Member) (string, error)
 	for _, name := range []string{op.Member, cmp.Or(op.Successor, op.Member)} {
 		if !slices.Contains(names, name) {
 			slices.Sort(names)
-			return "", fmt.Errorf("member %s of group %s of stream %s: %w; its members are: %s", name, op.Group, op.Stream, ErrNotFound, cmp.Or(strings.Join(names, ", "), "none"))
+			return "", fmt.Errorf("consumer %q %w in group %q of stream %s (consumers: %s)", name, ErrNotFound, op.Group, op.Stream, cmp.Or(strings.Join(names, ", "), "none"))
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == op.Member })
@@ -264,7 +264,7 @@ func (op ListPending) Run(ctx context.Context, sys *System) ([]Pending, error) {
 				return nil, err
 			}
 			if more {
-				sys.warnings.add("group %s has more than %d pending records; give --key, or a higher --limit", name, op.Limit)
+				sys.warnings.add("group %s has more than %d pending records; filter with --key, or raise --limit", name, op.Limit)
 			}
 			all = append(all, list...)
 		}

@@ -214,7 +214,7 @@ func (sys *System) isServed(name evtlog.StreamName) bool {
 // checkCanOpen returns an error if the temporary runtime may not open the stream.
 func (sys *System) checkCanOpen(ctx context.Context, name evtlog.StreamName) error {
 	if !sys.canOpen(name) {
-		return fmt.Errorf("stream %s: %w among the streams that are served; the others need an admin token, or --data", name, ErrNotFound)
+		return fmt.Errorf("stream %s %w among the streams that this server serves; use an admin token or --data to access other streams", name, ErrNotFound)
 	}
 	if sys.MayOpen == nil {
 		return nil
@@ -267,7 +267,7 @@ func (w *warnings) observerFor(stream evtlog.StreamName) notice.Observer {
 			w.add("group %s of %s: %v", e.Group, e.Stream, e.Err)
 		}
 		if e, ok := e.(notice.Lost); ok && e.Stream == stream && e.Group != "" {
-			w.add("group %s of %s skips records up to %s: %s", e.Group, e.Stream, e.To, e.Reason)
+			w.add("group %s of %s skipped lost records up to %s: %s", e.Group, e.Stream, e.To, e.Reason)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
 	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Tiers, error) {
 		if sys.Delete == nil && sys.isServed(op.Stream) {
 			return Tiers{}, &evtlog.ConfigError{
-				Field: "stream", Value: string(op.Stream), Reason: "the running program has it open",
+				Field: "stream", Value: string(op.Stream), Reason: "cannot delete a stream that the running program has open",
 				Hint: "stop the program first, or call Stream.Delete in the program",
 			}
 		}
@@ -107,7 +107,7 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 			return 0, err
 		}
 		if tiers.Objects == 0 && !sys.StoresMatch {
-			sys.warnings.add("the bucket has no object of %s yet; erase moves records there, so your programs must use the same one", s.Name())
+			sys.warnings.add("the bucket contains no objects of %s yet, and erasing moves records into it; make sure that your programs use the same bucket", s.Name())
 		}
 		if op.DryRun {
 			sys.prepareCount(ctx, s)
@@ -227,7 +227,7 @@ func (op Trim) trim(ctx context.Context, sys *System, s *runtime.Stream) (int64,
 	}
 	trimmed, err := s.Trim(ctx, keep)
 	if err != nil {
-		return trimmed, fmt.Errorf("%w (trimmed: %d records)", err, trimmed)
+		return trimmed, fmt.Errorf("trim stopped after removing %d records: %w", trimmed, err)
 	}
 	return trimmed, nil
 }
@@ -240,11 +240,11 @@ func (op Trim) checkArchive(hasArchive bool, archived evtlog.ID) error {
 	}
 	switch {
 	case hasArchive && op.NoArchive:
-		return reject("it has an archive", "leave out --no-archive")
+		return reject("the stream has an archive", "omit --no-archive")
 	case !hasArchive && !archived.IsZero():
-		return reject("it is archived up to "+archived.String(), "name that archive in place of --no-archive")
+		return reject("the stream is archived up to "+archived.String(), "specify its archive instead of --no-archive")
 	case !hasArchive && !op.NoArchive:
-		return reject("it has no archive, so trimmed records are gone for good", "give --no-archive to trim it")
+		return reject("the stream has no archive, so trimming deletes records permanently", "add --no-archive to confirm")
 	}
 	return nil
 }

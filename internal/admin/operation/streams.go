@@ -143,5 +143,5 @@ func checkCreated(ctx context.Context, s *runtime.Stream) error {
 
 // StreamNotFound returns the error for a stream that does not exist.
 func StreamNotFound(stream evtlog.StreamName) error {
-	return fmt.Errorf("stream %s: %w; it is created by the first append", stream, ErrNotFound)
+	return fmt.Errorf("stream %s %w; check the name, or append a record to create the stream", stream, ErrNotFound)
 }

@@ -137,7 +137,7 @@ func (p program) wantOpenWaits(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := p.rt.Open(ctx, runtime.StreamConfig{Name: orders})
-	wantError(t, err, "changed by a command")
+	wantError(t, err, "a command is changing it")
 }
 
 func TestOpenWaitsForADeletionOrAnAppend(t *testing.T) {

@@ -100,7 +100,7 @@ func TestEarlyBackupFailurePointsToServerLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := backup.Unpack(t.Context(), request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
-	if err == nil || !strings.Contains(err.Error(), "see the server's log") {
+	if err == nil || !strings.Contains(err.Error(), "check the server's log") {
 		t.Errorf("the backup ends with %v", err)
 	}
 }

@@ -181,16 +181,16 @@ func (b Block) appendHeader(dst []byte) []byte {
 // validate the records, so also call [Block.Check] if the bytes came from another process.
 func Parse(data []byte) (Block, error) {
 	if len(data) < fixedHeader || string(data[:len(magic)]) != magic {
-		return Block{}, corruptf("it does not begin with %q", magic)
+		return Block{}, corruptf("missing magic number %q", magic)
 	}
 	form, rest := data[len(magic)], data[len(magic)+1:]
 	if form&^(formCompressed|formKeyed) != formVersion {
-		return Block{}, corruptf("it has the form %#x of another version", form)
+		return Block{}, corruptf("unsupported format %#x", form)
 	}
 	name := int(binary.BigEndian.Uint16(rest))
 	rest = rest[2:]
 	if len(rest) < name+8+8+4 {
-		return Block{}, corruptf("it ends within its header")
+		return Block{}, corruptf("truncated header")
 	}
 	b := Block{Stream: evtlog.StreamName(rest[:name]), Data: data, form: form &^ formVersion}
 	rest = rest[name:]
@@ -199,20 +199,20 @@ func Parse(data []byte) (Block, error) {
 	b.Last, lastOK = ID(binary.BigEndian.Uint64(rest[8:]))
 	b.Count = int(binary.BigEndian.Uint32(rest[16:]))
 	if !prevOK || !lastOK || !b.Prev.Less(b.Last) || b.Count == 0 {
-		return Block{}, corruptf("its header holds numbers that no block has")
+		return Block{}, corruptf("invalid ID range or record count in the header")
 	}
 	return b, nil
 }
 
 func corruptf(format string, args ...any) error {
-	return fmt.Errorf("block: %w: %s", archive.ErrCorrupt, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: invalid block: %s", archive.ErrCorrupt, fmt.Sprintf(format, args...))
 }
 
 // Check validates the stream name, size and records of a block that another process has sent. The
 // error wraps archive.ErrCorrupt or archive.ErrRejected.
 func (b Block) Check() error {
 	if err := b.Stream.CheckInArchive(); err != nil {
-		return fmt.Errorf("block: %w: %w", archive.ErrRejected, err)
+		return fmt.Errorf("%w: %w", archive.ErrRejected, err)
 	}
 	buf := getBuffer()
 	defer buf.release()
@@ -227,10 +227,10 @@ func (b Block) Check() error {
 	severalAppends := b.Count > wire.AtomicLen(b.Prev, records)
 	tooLarge := severalAppends && len(b.Data) > MaxBytes || len(b.Data) > maxOversizeBytes+len(b.Stream)
 	if tooLarge {
-		return fmt.Errorf("block: %w: it has %d bytes in %d records; cut it at %d", archive.ErrRejected, len(b.Data), b.Count, MaxBytes)
+		return fmt.Errorf("%w: a block of %d bytes (%d records) exceeds the limit of %d bytes", archive.ErrRejected, len(b.Data), b.Count, MaxBytes)
 	}
 	if b.form&formKeyed == 0 && slices.ContainsFunc(records, hasKey) {
-		return corruptf("its records have keys, and its header says that they have none")
+		return corruptf("the records have keys, but the header declares none")
 	}
 	return nil
 }
@@ -250,13 +250,13 @@ func (b Block) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
 		return nil, err
 	}
 	if b.Count > len(b.Data)/recordHeader {
-		return nil, corruptf("it has no room for %d records", b.Count)
+		return nil, corruptf("too short for %d records", b.Count)
 	}
 	records = slices.Grow(records, b.Count)
 	for rest := b.Data[b.headerSize():]; len(rest) > 0; {
 		size := groupSize(rest)
 		if size == 0 {
-			return nil, corruptf("record %d does not fit it", len(records))
+			return nil, corruptf("record %d is truncated", len(records))
 		}
 		records, err = decodeGroup(records, string(rest[:size]))
 		if err != nil {
@@ -267,12 +267,12 @@ func (b Block) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
 	last := b.Prev
 	for i := range records {
 		if !last.Less(records[i].ID) {
-			return nil, corruptf("record %d is not above %q", i, last)
+			return nil, corruptf("the ID of record %d is not greater than %q", i, last)
 		}
 		last = records[i].ID
 	}
 	if len(records) != b.Count || last != b.Last {
-		return nil, corruptf("its header does not match its records")
+		return nil, corruptf("the header does not match the records")
 	}
 	return records, nil
 }
@@ -313,18 +313,18 @@ func Records(blocks iter.Seq2[Block, error], reverse bool) iter.Seq2[evtlog.Reco
 // wraps archive.ErrRejected.
 func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) error {
 	if err := stream.CheckInArchive(); err != nil {
-		return fmt.Errorf("archive: %w: %w", archive.ErrRejected, err)
+		return fmt.Errorf("%w: %w", archive.ErrRejected, err)
 	}
 	if len(records) == 0 {
-		return fmt.Errorf("archive: append to %s: %w: it has no records", stream, archive.ErrRejected)
+		return fmt.Errorf("cannot append to %s: %w: at least one record is required", stream, archive.ErrRejected)
 	}
 	last := prev
 	for i, r := range records {
 		if !last.Less(r.ID) {
-			return fmt.Errorf("archive: append to %s: %w: record %d (%s) is not above %q", stream, archive.ErrRejected, i, r.ID, last)
+			return fmt.Errorf("cannot append to %s: %w: the ID of record %d (%s) must be greater than %q", stream, archive.ErrRejected, i, r.ID, last)
 		}
 		if err := evtlog.CheckSize(r.Fields); err != nil {
-			return fmt.Errorf("archive: append to %s: %w: record %s: %w", stream, archive.ErrRejected, r.ID, err)
+			return fmt.Errorf("cannot append to %s: %w: record %s: %w", stream, archive.ErrRejected, r.ID, err)
 		}
 		last = r.ID
 	}

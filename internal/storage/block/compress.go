@@ -71,12 +71,12 @@ func (b Block) decompress(buf *buffer) (_ Block, err error) {
 		return b, nil
 	}
 	if len(b.Data) > MaxBytes && b.Count > wire.MaxAtomicRecords || len(b.Data) > len(buf) {
-		return b, corruptf("it has %d bytes after compression", len(b.Data))
+		return b, corruptf("compressed size of %d bytes exceeds the limit", len(b.Data))
 	}
 	b.form &^= formCompressed
 	b.Data, err = decompressor().DecodeAll(b.Data[b.headerSize():], b.appendHeader(buf[:0]))
 	if err != nil {
-		return b, corruptf("its records cannot be decompressed: %v", err)
+		return b, corruptf("cannot decompress the records: %v", err)
 	}
 	return b, nil
 }

@@ -74,7 +74,7 @@ func EncodeDrops(stream evtlog.StreamName, to archive.Floor, keys []archive.KeyS
 	hashed := make([]KeySpan, len(keys))
 	for i, k := range keys {
 		if k.Key == "" {
-			return nil, fmt.Errorf("archive: drop in %s: %w: the span at %q has no key; leave it out", stream, archive.ErrRejected, k.First)
+			return nil, fmt.Errorf("cannot drop records of %s: %w: the span at %q must have a key", stream, archive.ErrRejected, k.First)
 		}
 		hashed[i] = KeySpan{HashKey(k.Key), k.Span}
 	}
@@ -107,7 +107,7 @@ func ParseDrop(data []byte) (Drop, error) {
 	f, ok := DecodeFloor(encoded)
 	d := Drop{Stream: evtlog.StreamName(name), Floor: f}
 	if err := d.Stream.CheckInArchive(); err != nil {
-		return d, fmt.Errorf("archive: drop: %w: %w", archive.ErrRejected, err)
+		return d, fmt.Errorf("cannot drop records: %w: %w", archive.ErrRejected, err)
 	}
 	for ; ok && len(rest) >= keySpanSize; rest = rest[keySpanSize:] {
 		k := KeySpan{Hash: decodeHash(rest)}
@@ -115,7 +115,7 @@ func ParseDrop(data []byte) (Drop, error) {
 		d.Keys = append(d.Keys, k)
 	}
 	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxOversizeBytes {
-		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
+		return d, fmt.Errorf("cannot drop records of %s: %w: each span must have two IDs with First <= Last, and all spans must fit in %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
 	}
 	return d, nil
 }

@@ -96,11 +96,11 @@ func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 		id, ok := ID(binary.BigEndian.Uint64([]byte(body[:8])))
 		flags := body[8]
 		if !ok || id.IsZero() || flags&^flagUnbranded != 0 {
-			return nil, corruptf("a record has no id, or flags of a newer version")
+			return nil, corruptf("a record has an invalid ID or unsupported flags")
 		}
 		n, body, ok := cutUvarint(body[9:])
 		if !ok || n > uint64(len(body))/2 {
-			return nil, corruptf("record %s has no room for its %d fields", id, n)
+			return nil, corruptf("record %s is too short for %d fields", id, n)
 		}
 		if int(n) > len(fields) {
 			// Allocate for the rest of the group too, assuming that its records resemble this
@@ -120,11 +120,11 @@ func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 			r.Fields[i].Name, body, nameOK = cutString(body)
 			r.Fields[i].Value, body, valueOK = cutString(body)
 			if !nameOK || !valueOK {
-				return nil, corruptf("field %d of record %s does not fit it", i, id)
+				return nil, corruptf("field %d of record %s is truncated", i, id)
 			}
 		}
 		if len(body) > 0 {
-			return nil, corruptf("bytes follow the last field of record %s", id)
+			return nil, corruptf("unexpected bytes after the last field of record %s", id)
 		}
 	}
 	return dst, nil
@@ -276,7 +276,7 @@ func (b Block) scan(visit func(id evtid.ID, record []byte) bool) error {
 		size := 4 + int(binary.BigEndian.Uint32(rest))
 		id, ok := ID(binary.BigEndian.Uint64(rest[4:]))
 		if !ok || size < recordHeader || size > len(rest) {
-			return corruptf("a record does not fit it")
+			return corruptf("a record has an invalid ID or size")
 		}
 		if !visit(id, rest[:size]) {
 			break

@@ -47,7 +47,7 @@ func (store *Store) Append(ctx context.Context, stream evtlog.StreamName, prev e
 // entry, and returns the result of the last entry that it processed.
 func (store *Store) write(ctx context.Context, stream evtlog.StreamName, entries ...Entry) (Result, error) {
 	if err := ctx.Err(); err != nil {
-		return Result{}, fmt.Errorf("archive file: write to %s: %w: nothing was written", stream, err)
+		return Result{}, fmt.Errorf("cannot write %s to the archive file (nothing was written): %w", stream, err)
 	}
 	r := &appendRequest{entries: entries, done: make(chan struct{})}
 	store.appends.add(r)
@@ -56,7 +56,7 @@ func (store *Store) write(ctx context.Context, stream evtlog.StreamName, entries
 	case <-r.done:
 		return r.result, r.err
 	case <-ctx.Done():
-		return Result{}, fmt.Errorf("archive file: write to %s: %w while it was written; read the watermark, or repeat the call", stream, ctx.Err())
+		return Result{}, fmt.Errorf("outcome of writing %s to the archive file is uncertain: %w; check the watermark, or retry the call", stream, ctx.Err())
 	}
 }
 
@@ -125,7 +125,7 @@ func (store *Store) writeRequests(requests []*appendRequest) error {
 	last, member := store.last, store.member
 	store.mu.Unlock()
 	if member != "" {
-		return fmt.Errorf("archive file: %s: %w (%s)", store.path, ErrMember, member)
+		return fmt.Errorf("cannot write to %s: %w (member %s)", store.path, ErrMember, member)
 	}
 	now := time.Now()
 	return store.update(func(tx *bbolt.Tx) error {
@@ -418,7 +418,7 @@ func floorOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Floor, error) {
 	b := tableOf(tx, bucketFloors).Get([]byte(stream))
 	f, ok := block.DecodeFloor(stripChecksum([]byte(stream), b))
 	if b != nil && !ok {
-		return f, fmt.Errorf("%w: the floor of %s is damaged", archive.ErrCorrupt, stream)
+		return f, fmt.Errorf("%w: the stored range of deleted and uploaded records of %s is damaged", archive.ErrCorrupt, stream)
 	}
 	return f, nil
 }

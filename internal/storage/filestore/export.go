@@ -173,7 +173,7 @@ func (store *Store) Import(ctx context.Context, commands [][]byte) error {
 		return err
 	}
 	if !result.Accepted {
-		return fmt.Errorf("archive file: import into %s: %w: a command does not continue its stream at %q", store.path, archive.ErrCorrupt, result.Watermark)
+		return fmt.Errorf("cannot import into %s: %w: the imported records do not follow watermark %q", store.path, archive.ErrCorrupt, result.Watermark)
 	}
 	return nil
 }

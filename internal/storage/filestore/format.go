@@ -151,7 +151,7 @@ func decodeRow(b []byte) (r indexRow, ok bool) {
 }
 
 // errIndex is returned if a row of the block index is malformed or contradicts the log.
-var errIndex = fmt.Errorf("%w: a row of the index is damaged", archive.ErrCorrupt)
+var errIndex = fmt.Errorf("%w: an index row is damaged", archive.ErrCorrupt)
 
 // decodeIndex decodes a row of the block index, and returns the block's last ID and the row's
 // value. prefix is the stream's indexPrefix.

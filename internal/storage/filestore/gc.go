@@ -73,7 +73,7 @@ func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 		err := store.CollectGarbage(ctx, time.Now().Add(-age))
 		stopping := ctx.Err() != nil || errors.Is(err, evtlog.ErrStopped)
 		if err != nil && !stopping {
-			failed(fmt.Errorf("archive file: collect garbage in %s: %w", store.path, err))
+			failed(fmt.Errorf("cannot reclaim space in %s: %w", store.path, err))
 		}
 	}
 }

@@ -14,10 +14,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/block"
 )
 
-const badChecksum = "its checksum does not match"
+const badChecksum = "checksum mismatch"
 
 // ErrNoEntry is returned for a sequence that is outside the log or has been garbage-collected.
-var ErrNoEntry = errors.New("no such entry")
+var ErrNoEntry = errors.New("log entry not found")
 
 // Last returns the sequence of the newest entry, or 0 if the log is empty.
 func (store *Store) Last() uint64 {
@@ -70,7 +70,7 @@ func putEntry(tx *bbolt.Tx, sequence uint64, b []byte) error {
 // has been applied.
 func (store *Store) Truncate(sequence uint64) error {
 	if applied := store.State().Sequence; sequence <= applied {
-		return fmt.Errorf("archive file: %s: entry %d cannot be deleted: the archive holds everything up to %d", store.path, sequence, applied)
+		return fmt.Errorf("archive file %s: cannot delete entry %d: entries up to %d have already been applied", store.path, sequence, applied)
 	}
 	return store.update(func(tx *bbolt.Tx) error {
 		store.setLastOnCommit(tx, min(store.Last(), sequence-1))
@@ -170,11 +170,11 @@ func (store *Store) repair(sequence uint64) ([]byte, error) {
 	}
 	b, err := store.fetchEntry(sequence)
 	if err != nil {
-		return nil, fmt.Errorf("%w; no other node could replace it: %w", damage, err)
+		return nil, fmt.Errorf("repair from another node failed (%w): %w", err, damage)
 	}
 	e, ok := decodeEntry(sequence, b)
 	if !ok {
-		return nil, fmt.Errorf("%w; its replacement is damaged, too", damage)
+		return nil, fmt.Errorf("repair failed because the other node's copy is also damaged: %w", damage)
 	}
 	return b, store.update(func(tx *bbolt.Tx) error {
 		if e.isBlock() {
@@ -184,7 +184,7 @@ func (store *Store) repair(sequence uint64) ([]byte, error) {
 			}
 			r, ok := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 			if ok && r.sequence == sequence && r.hash != sha256.Sum256(e.Data) {
-				return store.corrupt(sequence, "another node has other records in it")
+				return store.corrupt(sequence, "another node stores different records in this entry")
 			}
 		}
 		return putEntry(tx, sequence, b)
@@ -243,7 +243,7 @@ func (store *Store) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
 	row := tableOf(tx, bucketState).Get(key)
 	value := stripChecksum(key, row)
 	if row != nil && value == nil {
-		return nil, store.corrupt(0, fmt.Sprintf("the row %q fails its checksum", key))
+		return nil, store.corrupt(0, fmt.Sprintf("checksum mismatch in row %q", key))
 	}
 	return value, nil
 }

@@ -48,7 +48,7 @@ func readMeta(f *os.File) (newest meta, err error) {
 	for i := range uint64(2) {
 		var page [pageHeader + metaSize]byte
 		if _, err := f.ReadAt(page[:], int64(i*newest.pageSize)); err != nil {
-			return meta{}, fmt.Errorf("archive file: read %s: %w", f.Name(), err)
+			return meta{}, fmt.Errorf("cannot read archive file %s: %w", f.Name(), err)
 		}
 		b := page[pageHeader:]
 		sum := fnv.New64a()
@@ -73,12 +73,12 @@ func readMeta(f *os.File) (newest meta, err error) {
 func CheckPages(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return fmt.Errorf("archive file: %w", err)
+		return fmt.Errorf("cannot check the archive file: %w", err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return fmt.Errorf("archive file: %w", err)
+		return fmt.Errorf("cannot check the archive file: %w", err)
 	}
 	m, err := readMeta(f)
 	if err != nil {
@@ -123,10 +123,10 @@ func (c *pageChecker) read(id uint64) ([]byte, error) {
 	}
 	page := make([]byte, c.pageSize)
 	if _, err := c.file.ReadAt(page, int64(id*c.pageSize)); err != nil {
-		return nil, fmt.Errorf("archive file: %w", err)
+		return nil, fmt.Errorf("cannot check the archive file: %w", err)
 	}
 	if native.Uint64(page) != id {
-		return nil, c.damaged(id, "has the number of another page")
+		return nil, c.damaged(id, "has the wrong page number")
 	}
 	overflow := uint64(native.Uint32(page[12:]))
 	for i := range overflow {
@@ -136,7 +136,7 @@ func (c *pageChecker) read(id uint64) ([]byte, error) {
 	}
 	page = append(page, make([]byte, overflow*c.pageSize)...)
 	if _, err := c.file.ReadAt(page[c.pageSize:], int64((id+1)*c.pageSize)); err != nil {
-		return nil, fmt.Errorf("archive file: %w", err)
+		return nil, fmt.Errorf("cannot check the archive file: %w", err)
 	}
 	return page, nil
 }
@@ -157,7 +157,7 @@ func (c *pageChecker) checkFreeList() error {
 		count, ids = native.Uint64(ids), ids[8:]
 	}
 	if typeOf(page) != freeListPage || count > uint64(len(ids)/8) {
-		return c.damaged(c.freeList, "is no list of free pages")
+		return c.damaged(c.freeList, "is not a valid free list")
 	}
 	for i := range count {
 		if err := c.claim(native.Uint64(ids[8*i:])); err != nil {
@@ -200,7 +200,7 @@ func (c *pageChecker) checkTree(id uint64, keys keyRange, skipLeaves bool) (isLe
 	case err != nil:
 		return false, c.damaged(id, err.Error())
 	case size+c.pageSize <= uint64(len(page)):
-		return false, c.damaged(id, "continues in more pages than it needs")
+		return false, c.damaged(id, "has too many overflow pages")
 	case !keys.holds(elements):
 		return false, c.damaged(id, "has a key out of order")
 	case typeOf(page) == leafPage:
@@ -235,7 +235,7 @@ func (c *pageChecker) checkBuckets(id uint64, elements []element) error {
 			continue
 		}
 		if len(e.value) < bucketHeader {
-			return c.damaged(id, "has a bucket without a header")
+			return c.damaged(id, "contains a table without a header")
 		}
 		root, inline := native.Uint64(e.value), e.value[bucketHeader:]
 		if root != 0 && len(inline) == 0 {
@@ -247,7 +247,7 @@ func (c *pageChecker) checkBuckets(id uint64, elements []element) error {
 		_, size, err := parseElements(inline)
 		isInlineLeaf := err == nil && root == 0 && typeOf(inline) == leafPage && size == uint64(len(inline))
 		if !isInlineLeaf {
-			return c.damaged(id, fmt.Sprintf("has a damaged bucket %.64q", e.key))
+			return c.damaged(id, fmt.Sprintf("contains the damaged table %.64q", e.key))
 		}
 	}
 	return nil

@@ -62,7 +62,7 @@ func (store *Store) blocks(ctx context.Context, stream evtlog.StreamName, r arch
 					failure = ctx.Err()
 				}
 				if failure != nil {
-					err = fmt.Errorf("archive file: read %s: %w", stream, failure)
+					err = fmt.Errorf("cannot read %s from the archive file: %w", stream, failure)
 					break
 				}
 				if !yield(part, nil) {
@@ -91,7 +91,7 @@ func (store *Store) blocks(ctx context.Context, stream evtlog.StreamName, r arch
 // and the floor. If ctx ends during the wait, the error wraps archive.ErrBehind.
 func (store *Store) WaitForWatermark(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
 	if err := ctx.Err(); err != nil {
-		return s, fmt.Errorf("archive file: watermark of %s: %w", stream, err)
+		return s, fmt.Errorf("cannot read the watermark of %s: %w", stream, err)
 	}
 	for {
 		changed := store.Changed()
@@ -108,7 +108,7 @@ func (store *Store) WaitForWatermark(ctx context.Context, stream evtlog.StreamNa
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return s, fmt.Errorf("archive file: read %s: %w: its watermark is %q, not %q: %w", stream, archive.ErrBehind, s.Watermark, id, ctx.Err())
+			return s, fmt.Errorf("cannot read %s: %w (at %q, waiting for %q): %w", stream, archive.ErrBehind, s.Watermark, id, ctx.Err())
 		}
 	}
 }
@@ -254,7 +254,7 @@ func (br *blockReader) read(r archive.Range, limit int, into *chunk) (damagedSeq
 			at = c.Prev
 		}
 	}
-	return 0, br.store.corrupt(0, fmt.Sprintf("the index of %s has no block with %q", br.stream, at))
+	return 0, br.store.corrupt(0, fmt.Sprintf("the index of %s is missing the block for %q", br.stream, at))
 }
 
 // load copies the block that the index row k, b points to into the chunk's buffer. If the log entry
@@ -273,7 +273,7 @@ func (br *blockReader) load(k, b []byte, into *chunk) (c block.Block, damagedSeq
 	c, err = block.Parse(e.Data)
 	matchesIndex := err == nil && c.Stream == br.stream && c.Last == last
 	if !matchesIndex {
-		return c, 0, errors.Join(br.store.corrupt(row.sequence, "the index names it for other records"), err)
+		return c, 0, errors.Join(br.store.corrupt(row.sequence, "the entry does not contain the records that the index expects"), err)
 	}
 	return c, 0, nil
 }

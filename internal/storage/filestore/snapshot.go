@@ -89,7 +89,7 @@ func (store *Store) writeSnapshot(w io.Writer, s *Snapshot, rows []byte) (err er
 	flush := func() error {
 		left -= int64(len(rows))
 		if left < 0 {
-			return fmt.Errorf("archive file: %s: new keys have made the snapshot larger than its %d bytes", store.path, s.Size)
+			return fmt.Errorf("the snapshot of %s outgrew its announced size of %d bytes because keys were added", store.path, s.Size)
 		}
 		_, err := w.Write(rows)
 		rows = rows[:0]
@@ -136,7 +136,7 @@ func sequenceOf(bucket, k, b []byte) uint64 {
 // snapshot's padding. Call [Store.Verify] before relying on the result.
 func Load(path string, snapshot io.Reader) (*Store, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("archive file: %w", err)
+		return nil, fmt.Errorf("cannot remove the previous snapshot: %w", err)
 	}
 	store, err := Open(path)
 	if err != nil {
@@ -144,7 +144,7 @@ func Load(path string, snapshot io.Reader) (*Store, error) {
 	}
 	store.db.AllocSize = 0 // do not preallocate space
 	if err := store.loadSnapshot(bufio.NewReader(snapshot)); err != nil {
-		return nil, errors.Join(fmt.Errorf("archive file: load %s: %w", path, err), store.Close(), os.Remove(path))
+		return nil, errors.Join(fmt.Errorf("cannot load the snapshot into %s: %w", path, err), store.Close(), os.Remove(path))
 	}
 	return store, nil
 }
@@ -175,7 +175,7 @@ func loadRows(tx *bbolt.Tx, r io.Reader) (more bool, err error) {
 		key := int(binary.BigEndian.Uint16(h[1:]))
 		value := binary.BigEndian.Uint32(h[3:])
 		if int(h[0]) > len(buckets) || value > maxTransactionBytes {
-			return false, fmt.Errorf("%w: a row of the snapshot begins with %x", archive.ErrCorrupt, h)
+			return false, fmt.Errorf("%w: invalid row header %x in the snapshot", archive.ErrCorrupt, h)
 		}
 		row := make([]byte, key+int(value))
 		if _, err := io.ReadFull(r, row); err != nil {
@@ -211,7 +211,7 @@ const (
 func OpenNode(dir string) (*Store, error) {
 	path := filepath.Join(dir, NodeFile)
 	if err := Rename(filepath.Join(dir, NextFile), path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("archive file: %w", err)
+		return nil, fmt.Errorf("cannot install the received snapshot: %w", err)
 	}
 	store, err := Open(path)
 	if err != nil {

@@ -80,10 +80,10 @@ func openStore(path string, readOnly bool) (*Store, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !readOnly:
 		if err := create(path); err != nil {
-			return nil, fmt.Errorf("archive file: create %s: %w", path, err)
+			return nil, fmt.Errorf("cannot create archive file %q: %w", path, err)
 		}
 	case err != nil:
-		return nil, fmt.Errorf("archive file: %w", err)
+		return nil, fmt.Errorf("cannot open the archive file: %w", err)
 	case info.Size() == 0:
 		return nil, &CorruptError{Path: path, Reason: "the file is empty"}
 	}
@@ -133,13 +133,13 @@ func (store *Store) open(readOnly bool) error {
 	})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return fmt.Errorf("archive file: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", store.path, archive.ErrLocked)
+		return fmt.Errorf("archive file %q is %w; stop that process, or use --server URL if it is an evtlog server", store.path, archive.ErrLocked)
 	case errors.As(err, new(*CorruptError)):
 		return err
 	case IsDamage(err):
 		return store.corrupt(0, err.Error())
 	case err != nil:
-		return fmt.Errorf("archive file: open %s: %w", store.path, err)
+		return fmt.Errorf("cannot open archive file %q: %w", store.path, err)
 	}
 	if err := store.view(store.load); err != nil {
 		return errors.Join(err, catchDamage(store.db.Close))
@@ -151,7 +151,7 @@ func (store *Store) open(readOnly bool) error {
 func (store *Store) load(tx *bbolt.Tx) error {
 	// Bypass table for this check, because rows of another format version may not have links.
 	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
-		return fmt.Errorf("archive file: %s: %w; use the program that wrote it, or another path", store.path, ErrFormat)
+		return fmt.Errorf("cannot open %q: %w; check the path, or use the evtlog version that wrote the file", store.path, ErrFormat)
 	}
 	store.lastTxID.Store(int64(tx.ID()))
 	state := tableOf(tx, bucketState)
@@ -170,7 +170,7 @@ func (store *Store) load(tx *bbolt.Tx) error {
 		store.last = binary.BigEndian.Uint64(k)
 	}
 	if collected := store.LastCollected(); collected > 0 && collected >= store.last {
-		return store.corrupt(store.last, "it is marked as garbage-collected, but the last entry never is")
+		return store.corrupt(store.last, "the last entry is wrongly marked as garbage-collected")
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func (store *Store) Path() string { return store.path }
 
 // Close waits for calls in progress and closes the file.
 func (store *Store) Close() error {
-	stopped := fmt.Errorf("archive file: %s: %w", store.path, evtlog.ErrStopped)
+	stopped := fmt.Errorf("archive file %q is closed: %w", store.path, evtlog.ErrStopped)
 	before := store.failure.Swap(&stopped)
 	alreadyClosed := before != nil && errors.Is(*before, evtlog.ErrStopped)
 	if alreadyClosed || store.rollbackFailed.Load() {
@@ -257,7 +257,7 @@ func catchDamage(fn func() error) (err error) {
 		case damageError:
 			err = p
 		default:
-			err = damageError(fmt.Sprint("reading the file panicked: ", p))
+			err = damageError(fmt.Sprint("panic while reading the file: ", p))
 		}
 	}()
 	return fn()
@@ -306,7 +306,7 @@ func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
 	committed := store.lastTxID.Load()
 	tx, err := store.db.Begin(true)
 	if err != nil {
-		return fmt.Errorf("archive file: %s: %w", store.path, err)
+		return fmt.Errorf("cannot write to archive file %q: %w", store.path, err)
 	}
 	id := tx.ID()
 	if int64(id) <= committed {
@@ -327,7 +327,7 @@ func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
 	case errors.Is(err, archive.ErrCorrupt):
 		store.rollbackFailed.Store(catchDamage(tx.Rollback) != nil)
 	case isDiskFull(err) && !store.isTxVisible(id):
-		return fmt.Errorf("archive file: %s: %w: %w", store.path, ErrFull, err)
+		return fmt.Errorf("cannot write to %q: %w: %w", store.path, ErrFull, err)
 	}
 	return store.fail(err)
 }
@@ -345,7 +345,7 @@ func (store *Store) isTxVisible(id int) bool {
 
 // fail makes the Store permanently unusable, and returns the error that later calls will receive.
 func (store *Store) fail(cause error) error {
-	err := fmt.Errorf("archive file: %s: %w: %w; check the disk, then restart the program", store.path, ErrFailed, cause)
+	err := fmt.Errorf("%s: %w: %w; check the disk, then restart the program", store.path, ErrFailed, cause)
 	store.failure.CompareAndSwap(nil, &err)
 	return *store.failure.Load()
 }
@@ -353,7 +353,7 @@ func (store *Store) fail(cause error) error {
 var (
 	// ErrFormat is returned by Open for a file that another program wrote, or
 	// another version of this one. The file was not changed.
-	ErrFormat = errors.New("not an archive file of this version")
+	ErrFormat = errors.New("unsupported archive file format")
 	// ErrMember is returned by Append if the file belongs to a node of a cluster.
 	// Append through the cluster.
 	ErrMember = errors.New("the file belongs to a node of an archive cluster")
@@ -361,7 +361,7 @@ var (
 	ErrFull = fmt.Errorf("%w for the archive", evtlog.ErrNoSpace)
 	// ErrFailed is returned after a write has failed with an unknown outcome. All later reads and
 	// writes fail too. Check the disk, then restart the program.
-	ErrFailed = errors.New("archive file has failed")
+	ErrFailed = errors.New("archive file is unusable after a failed write")
 )
 
 // CorruptError describes damage in an archive file. It wraps archive.ErrCorrupt. Restore the file
@@ -379,7 +379,7 @@ func (e *CorruptError) Error() string {
 	if e.Sequence != 0 {
 		where = fmt.Sprintf("%s: entry %d", e.Path, e.Sequence)
 	}
-	return fmt.Sprintf("archive file: %s: %v: %s; restore the file from a copy", where, archive.ErrCorrupt, e.Reason)
+	return fmt.Sprintf("%v: %s: %s%s", archive.ErrCorrupt, where, e.Reason, corruptRemedy)
 }
 
 // Unwrap returns archive.ErrCorrupt.

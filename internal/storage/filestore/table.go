@@ -45,7 +45,7 @@ func createTable(tx *bbolt.Tx, name []byte) error {
 }
 
 func (t table) fail(near []byte) {
-	panic(damageError(fmt.Sprintf("the rows of %q are damaged near the key %q", t.name, near[:min(len(near), 64)])))
+	panic(damageError(fmt.Sprintf("table %q is damaged near key %q", t.name, near[:min(len(near), 64)])))
 }
 
 // link computes the checksum that ties a row to next, the key of the following row. next is nil for

@@ -25,7 +25,7 @@ func (store *Store) Verify(ctx context.Context) (rep archive.Report, err error) 
 	var chain [sha256.Size]byte
 	for next := uint64(1); next <= state.Sequence; {
 		if err := ctx.Err(); err != nil {
-			return rep, fmt.Errorf("archive file: verify %s: %w", store.path, err)
+			return rep, fmt.Errorf("cannot verify archive file %q: %w", store.path, err)
 		}
 		var damaged uint64
 		next, damaged, err = store.verifyFrom(next, state.Sequence, &rep, &chain)
@@ -40,7 +40,7 @@ func (store *Store) Verify(ctx context.Context) (rep archive.Report, err error) 
 		}
 	}
 	if store.LastCollected() == 0 && chain != state.Chain {
-		return rep, store.corrupt(0, "the chain of the blocks is not the stored one")
+		return rep, store.corrupt(0, "the hash chain of the blocks does not match the stored hash")
 	}
 	if err := store.verifyIndex(ctx, state.Sequence, rep.Blocks); err != nil {
 		return rep, err
@@ -103,7 +103,7 @@ func (store *Store) verifyBlock(index table, e Entry, rep *archive.Report, chain
 	_, err = c.Records()
 	intact := err == nil && r.hash == sha256.Sum256(e.Data)
 	if !intact {
-		return errors.Join(store.corrupt(e.Sequence, "its records do not match the index"), err)
+		return errors.Join(store.corrupt(e.Sequence, "the records do not match the index"), err)
 	}
 	*chain = nextChain(*chain, r.hash)
 	rep.Blocks++
@@ -139,7 +139,7 @@ func (store *Store) verifyRows(ctx context.Context, bucket []byte) error {
 	hasChecksums := bytes.Equal(bucket, bucketFloors) || bytes.Equal(bucket, bucketKeys)
 	return store.walk(bucket, func(k, b []byte) error {
 		if hasChecksums && stripChecksum(k, b) == nil {
-			return store.corrupt(0, fmt.Sprintf("a row of %q is damaged", bucket))
+			return store.corrupt(0, fmt.Sprintf("checksum mismatch in table %q", bucket))
 		}
 		return nil
 	}, ctx.Err)

@@ -37,7 +37,7 @@ type s3Location struct {
 	bucket, prefix, region string
 }
 
-var errS3Form = errors.New("write s3://bucket/prefix, and put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+var errS3Form = errors.New("malformed S3 URL; use s3://bucket/prefix, and set credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 
 // parseS3 rejects every part of a URL that could carry credentials, because an accepted location is
 // stored in the settings of a data directory and appears in errors.
@@ -68,14 +68,14 @@ func parseS3(location string) (s3Location, error) {
 func parseParameters(rawQuery string) (url.Values, error) {
 	query, err := url.ParseQuery(rawQuery) // URL.Query would drop a malformed endpoint, and the records would go to AWS
 	if err != nil {
-		return nil, errors.New("the parameters cannot be parsed; join them with &, and percent-encode special characters")
+		return nil, errors.New("malformed URL parameters; join them with &, and percent-encode special characters")
 	}
 	for name, values := range query {
 		if name != "endpoint" && name != "region" {
-			return nil, fmt.Errorf("the parameter %q is unknown; use endpoint and region", name)
+			return nil, fmt.Errorf("unknown parameter %q; use only endpoint and region", name)
 		}
 		if len(values) > 1 || values[0] == "" {
-			return nil, fmt.Errorf("the parameter %s is empty or repeated; give one value, or leave it out", name)
+			return nil, fmt.Errorf("parameter %s is empty or repeated; specify one value, or omit the parameter", name)
 		}
 	}
 	return query, nil
@@ -83,12 +83,12 @@ func parseParameters(rawQuery string) (url.Values, error) {
 
 func parseEndpoint(address string) (*url.URL, error) {
 	if strings.ContainsAny(address, "@?#") { // errors and the console show the location
-		return nil, errors.New("the endpoint has a login or parameters; put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		return nil, errors.New("the endpoint must not contain credentials or parameters; set credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	endpoint, err := url.Parse(address)
 	isHTTP := err == nil && (endpoint.Scheme == "http" || endpoint.Scheme == "https")
 	if !isHTTP || len(endpoint.Path) > 1 {
-		return nil, fmt.Errorf("the endpoint is %q; write https://host or http://host:port", address)
+		return nil, fmt.Errorf("malformed endpoint %q; use https://host or http://host:port", address)
 	}
 	return endpoint, nil
 }
@@ -129,7 +129,7 @@ func wrapS3Error(request, name string, err error) error {
 	case reply.Code == "NoSuchBucket":
 		remedy = "create the bucket, or correct its name"
 	case reply.StatusCode == http.StatusForbidden, reply.StatusCode == http.StatusUnauthorized:
-		remedy = "check the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE or the role), and that they may list, get, put and delete"
+		remedy = "check the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE or the IAM role), which need permission to list, get, put and delete objects"
 	}
 	return fmt.Errorf("%s %s: %w; %s", request, name, err, remedy)
 }

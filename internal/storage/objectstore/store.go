@@ -50,11 +50,11 @@ func Open(location string) (Store, error) {
 	case isURL && scheme == "s3":
 		return openS3(location)
 	case strings.HasPrefix(location, "s3:"): // as a directory, it would keep the records on this machine
-		return nil, errors.New("a slash is missing; write s3://bucket/prefix")
+		return nil, errors.New("the S3 URL is missing a slash; use s3://bucket/prefix")
 	case isURL:
-		return nil, fmt.Errorf("the scheme %q is unknown; write s3://bucket/prefix?endpoint=https://host, or a directory", scheme)
+		return nil, fmt.Errorf("unsupported scheme %q; use s3://bucket/prefix?endpoint=https://host or a directory", scheme)
 	case location == "":
-		return nil, errors.New("it is empty; write s3://bucket/prefix, or a directory")
+		return nil, errors.New("a location is required; use s3://bucket/prefix or a directory")
 	}
 	return openDir(location)
 }
@@ -70,7 +70,7 @@ func Probe(ctx context.Context, s Store) (err error) {
 	for condition, etag := range map[string]string{"If-None-Match": "", "If-Match": strings.Repeat("0", 32)} {
 		err := s.Put(ctx, Object{Name: name, ETag: etag}, []byte(condition))
 		if err == nil {
-			return fmt.Errorf("the server ignores %s on a PUT; use one that has conditional writes", condition)
+			return fmt.Errorf("the object store ignores %s on PUT requests; use an object store that supports conditional writes", condition)
 		}
 		if !errors.Is(err, ErrChanged) {
 			return err

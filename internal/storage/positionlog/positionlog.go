@@ -29,7 +29,7 @@ func Read(ctx context.Context, a archive.Archive, positions evtlog.StreamName, l
 	}
 	first, err := evtid.Parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("record %s of %s: %w", last, positions, err)
+		return nil, fmt.Errorf("invalid group positions in record %s of %s: %w", last, positions, err)
 	}
 	return readRange(ctx, a, positions, first, last)
 }
@@ -43,7 +43,7 @@ func readRange(ctx context.Context, a archive.Archive, positions evtlog.StreamNa
 		records = append(records, r)
 	}
 	if len(records) == 0 || records[0].ID != first {
-		return nil, fmt.Errorf("%s lacks the record %s; run evtlog archive verify", positions, first)
+		return nil, fmt.Errorf(`group positions in %s are incomplete: record %s is missing; run "evtlog archive verify"`, positions, first)
 	}
 	return records, nil
 }

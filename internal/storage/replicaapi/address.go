@@ -36,17 +36,17 @@ func Name(id string) string {
 // dial.
 func CheckHostPort(s string) error {
 	if strings.ContainsAny(s, "@/") {
-		return fmt.Errorf("replica: %w: address %q is not host:port; leave out the scheme, the login and the path", ErrBadRequest, redact.URLs(s))
+		return fmt.Errorf("%w: address %q must be host:port; omit the scheme, credentials and path", ErrBadRequest, redact.URLs(s))
 	}
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
-		return fmt.Errorf("replica: %w: address %q: %w", ErrBadRequest, s, err)
+		return fmt.Errorf("%w: address %q must be host:port: %w", ErrBadRequest, s, err)
 	}
 	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-		return fmt.Errorf("replica: %w: address %q cannot be dialled by others; give the host's name", ErrBadRequest, s)
+		return fmt.Errorf("%w: other hosts cannot connect to address %q; specify a host name or IP address", ErrBadRequest, s)
 	}
 	if port == "" || port == "0" {
-		return fmt.Errorf("replica: %w: address %q has no port", ErrBadRequest, s)
+		return fmt.Errorf("%w: address %q must include a port", ErrBadRequest, s)
 	}
 	return nil
 }

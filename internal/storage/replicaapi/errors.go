@@ -21,7 +21,7 @@ var (
 	ErrNotLeader = errors.New("node is not the leader")
 	// ErrNoLeader means that no node replied as leader in time. Check the
 	// status of the nodes.
-	ErrNoLeader = errors.New("archive cluster has no leader")
+	ErrNoLeader = errors.New("cannot reach a leader of the archive cluster")
 	// ErrNotReady means that the node is starting, damaged, out of disk space, or
 	// stopping.
 	ErrNotReady = errors.New("archive node is not ready")
@@ -31,12 +31,12 @@ var (
 var (
 	// ErrForeignCluster means that the two sides belong to different clusters.
 	// Correct the address, or the directory of the node.
-	ErrForeignCluster = errors.New("foreign archive cluster")
+	ErrForeignCluster = errors.New("wrong archive cluster")
 	// ErrDenied means that the token or the certificate does not allow the call.
 	ErrDenied = errors.New("access denied")
 	// ErrBadRequest means that the request or the configuration breaks a rule that
 	// the message names.
-	ErrBadRequest = errors.New("bad request")
+	ErrBadRequest = errors.New("invalid argument")
 	// ErrRemoved means that the node was removed from the cluster. To add it
 	// again, delete its directory and start it.
 	ErrRemoved = errors.New("node was removed from the cluster")
@@ -46,7 +46,7 @@ var (
 )
 
 // ErrUncertain is wrapped by every *UncertainError.
-var ErrUncertain = errors.New("outcome of the append is unknown")
+var ErrUncertain = errors.New("outcome of the append is uncertain")
 
 // NotLeaderError is the reply of a node that does not lead. Nothing was done.
 type NotLeaderError struct {
@@ -58,9 +58,9 @@ type NotLeaderError struct {
 // Error implements error.
 func (e *NotLeaderError) Error() string {
 	if e.LeaderAddress == "" {
-		return "replica: not the leader, and no leader is known; ask again"
+		return "node is not the leader, and no leader is known"
 	}
-	return fmt.Sprintf("replica: not the leader; ask %s at %s", e.LeaderID, e.LeaderAddress)
+	return fmt.Sprintf("node is not the leader (the leader is %s at %s)", e.LeaderID, e.LeaderAddress)
 }
 
 // Unwrap returns ErrNotLeader.
@@ -78,7 +78,7 @@ type UncertainError struct {
 
 // Error implements error.
 func (e *UncertainError) Error() string {
-	return fmt.Sprintf("replica: append of (%q, %q] to %s is uncertain: %v; repeat the same append", e.Prev, e.Last, e.Stream, e.Err)
+	return fmt.Sprintf("outcome of archiving the records after %q up to %q of %s is uncertain (retrying is safe): %v", e.Prev, e.Last, e.Stream, e.Err)
 }
 
 // Unwrap returns ErrUncertain and the cause.
@@ -91,7 +91,7 @@ func IDFromWire(s string) (evtid.ID, error) {
 	}
 	id, err := evtid.Parse(s)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("replica: %w: %w", ErrBadRequest, err)
+		return evtid.ID{}, fmt.Errorf("%w: %w", ErrBadRequest, err)
 	}
 	return id, nil
 }
@@ -203,7 +203,7 @@ func fromFault(f *pb.Fault, err error) error {
 		prev, prevErr := IDFromWire(f.GetPrev())
 		watermark, wErr := IDFromWire(f.GetWatermark())
 		if err := errors.Join(prevErr, wErr); err != nil {
-			return fmt.Errorf("replica: unreadable reply: %w", err)
+			return fmt.Errorf("invalid reply from the archive node: %w", err)
 		}
 		return &archive.ConflictError{Stream: evtlog.StreamName(f.GetStream()), Prev: prev, Watermark: watermark}
 	case pb.Fault_KIND_FLOOR:

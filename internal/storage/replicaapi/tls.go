@@ -16,7 +16,7 @@ import (
 func CheckPaths(paths ...string) error {
 	for _, path := range paths {
 		if strings.Contains(path, "-----BEGIN") {
-			return errors.New("a certificate or key is given as PEM text; write it to a file, and give the path")
+			return errors.New("expected the path of a certificate or key, but got PEM text; save the text to a file and specify its path")
 		}
 	}
 	return nil
@@ -25,16 +25,16 @@ func CheckPaths(paths ...string) error {
 // ReadPool reads the certificates of PEM files. The error wraps ErrBadRequest.
 func ReadPool(files ...string) (*x509.CertPool, error) {
 	if err := CheckPaths(files...); err != nil {
-		return nil, fmt.Errorf("replica: %w: CA file: %w", ErrBadRequest, err)
+		return nil, fmt.Errorf("%w: CA file: %w", ErrBadRequest, err)
 	}
 	pool := x509.NewCertPool()
 	for _, file := range files {
 		pem, err := os.ReadFile(file)
 		if err != nil {
-			return nil, fmt.Errorf("replica: %w: CA file: %w", ErrBadRequest, err)
+			return nil, fmt.Errorf("%w: cannot read the CA file: %w", ErrBadRequest, err)
 		}
 		if !pool.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("replica: %w: CA file %s holds no certificate", ErrBadRequest, file)
+			return nil, fmt.Errorf("%w: CA file %s contains no certificate", ErrBadRequest, file)
 		}
 	}
 	return pool, nil
@@ -53,12 +53,12 @@ type Certificate struct {
 // OpenCertificate reads a certificate and its key. The error wraps ErrBadRequest.
 func OpenCertificate(certFile, keyFile string) (*Certificate, error) {
 	if err := CheckPaths(certFile, keyFile); err != nil {
-		return nil, fmt.Errorf("replica: %w: %w", ErrBadRequest, err)
+		return nil, fmt.Errorf("%w: %w", ErrBadRequest, err)
 	}
 	c := &Certificate{cert: certFile, key: keyFile}
 	c.Current()
 	if c.current == nil {
-		return nil, fmt.Errorf("replica: %w: certificate %s: %w", ErrBadRequest, certFile, c.err)
+		return nil, fmt.Errorf("%w: cannot load certificate %s: %w", ErrBadRequest, certFile, c.err)
 	}
 	return c, nil
 }

@@ -107,7 +107,7 @@ func (w *window) fetch(from, to int64) ([]byte, error) {
 func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*File, error) {
 	f := &File{name: name, window: window{get: get}}
 	if size < 16 || size > maxBytes {
-		return nil, f.damaged(fmt.Sprintf("it has %d bytes", size))
+		return nil, f.damaged(fmt.Sprintf("invalid size of %d bytes", size))
 	}
 	tail, err := f.window.fetch(max(0, size-tailBytes), size)
 	if err != nil {
@@ -115,7 +115,7 @@ func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*
 	}
 	n := footerSize(tail)
 	if n > min(size-8, maxFooterBytes) {
-		return nil, f.damaged("it has no footer")
+		return nil, f.damaged("missing footer")
 	}
 	tail, err = f.window.fetch(max(0, size-n-checksumsBytes), size)
 	if err != nil {
@@ -124,7 +124,7 @@ func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*
 	footer := tail[len(tail)-int(n):]
 	f.checksums = slices.Clone(tail[:len(tail)-int(n)])
 	if !f.matchesChecksum(0, footer) {
-		return nil, f.damaged("its footer does not match its checksum")
+		return nil, f.damaged("checksum mismatch in the footer")
 	}
 	if err := f.decodeFooter(footer, size-n); err != nil {
 		return nil, err
@@ -141,19 +141,19 @@ func (f *File) decodeFooter(footer []byte, offset int64) error {
 	}
 	ours := slices.IndexFunc(meta.KeyValueMetadata, func(kv format.KeyValue) bool { return kv.Key == footerKey })
 	if ours < 0 || json.Unmarshal([]byte(meta.KeyValueMetadata[ours].Value), &f.Footer) != nil {
-		return fmt.Errorf("the object %s has an unknown format; use a newer evtlog", f.name)
+		return fmt.Errorf("object %s has an unsupported format; upgrade evtlog", f.name)
 	}
 	if _, prev, _ := ParseName(f.name); prev != f.Prev {
-		return f.damaged("it was written under another name")
+		return f.damaged("the object was written under another name")
 	}
 	if f.Records < 0 || f.Records > maxRecordsSize/recordBytes {
-		return f.damaged(fmt.Sprintf("it claims %d records", f.Records))
+		return f.damaged(fmt.Sprintf("invalid record count %d", f.Records))
 	}
 	if !hasValidOffsets(meta.RowGroups, offset) {
-		return f.damaged("its footer has impossible offsets")
+		return f.damaged("invalid offsets in the footer")
 	}
 	if !f.hasValidStripes() {
-		return f.damaged("its stripes do not fit its records")
+		return f.damaged("the stripes in the footer do not match the records")
 	}
 	f.groups = make([]rowGroup, len(meta.RowGroups))
 	for i, g := range meta.RowGroups {
@@ -225,7 +225,7 @@ func hasValidOffsets(groups []format.RowGroup, end int64) bool {
 }
 
 func (f *File) damaged(why string) error {
-	return fmt.Errorf("%w: the object %s is damaged: %s; put back a good copy, or delete it and run evtlog restore", archive.ErrCorrupt, f.name, why)
+	return fmt.Errorf(`%w: object %s is damaged: %s; replace the object with an intact copy, or delete it and run "evtlog restore" to accept the loss`, archive.ErrCorrupt, f.name, why)
 }
 
 // matchesChecksum verifies bytes against the checksum with the index sum. Index 0 belongs to the
@@ -248,7 +248,7 @@ func (f *File) Verify(q Query) error {
 	}
 	for _, i := range indexes {
 		if g := f.groups[i]; !f.matchesChecksum(1+i, bytes[g.from-from:g.to-from]) {
-			return f.damaged(fmt.Sprintf("row group %d does not match its checksum", i))
+			return f.damaged(fmt.Sprintf("checksum mismatch in row group %d", i))
 		}
 	}
 	return nil

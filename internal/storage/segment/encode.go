@@ -93,7 +93,7 @@ func SizeOfAll(records []evtlog.Record) (n int) {
 // Encode returns the content of a segment that holds records, which must be in ascending ID order.
 func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
 	if size := SizeOfAll(records); size > maxRecordsSize {
-		return nil, fmt.Errorf("a segment of %d bytes could not be read again; the limit is %d", size, maxRecordsSize)
+		return nil, fmt.Errorf("cannot write a Parquet object with %d bytes of records: the limit is %d", size, maxRecordsSize)
 	}
 	f.Records = len(records)
 	f.Oldest = evtid.ID{}

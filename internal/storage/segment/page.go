@@ -29,8 +29,8 @@ const (
 )
 
 var (
-	errTooLarge = errors.New("it claims more than a segment can hold")
-	errPage     = errors.New("a page has an unknown form, or sizes that contradict each other")
+	errTooLarge = errors.New("a declared size exceeds the limit for a Parquet object")
+	errPage     = errors.New("a page has an unsupported format or inconsistent sizes")
 )
 
 // A budget is the number of bytes or items that a decoder may still consume.

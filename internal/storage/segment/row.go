@@ -214,7 +214,7 @@ func (c *columns) matchLayouts() bool {
 // appendRecords consumes the columns, and appends the reassembled records that match q.
 func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Record, error) {
 	if !c.matchLayouts() {
-		return nil, errors.New("its columns do not fit each other")
+		return nil, errors.New("the columns are inconsistent")
 	}
 	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnType])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
 	for _, layout := range c[columnLayout] {
@@ -254,7 +254,7 @@ func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Reco
 func parseID(text string) (evtid.ID, error) {
 	id, err := evtid.Parse(text)
 	if err != nil {
-		return id, fmt.Errorf("%.20q is no id", text)
+		return id, fmt.Errorf("invalid ID %.20q", text)
 	}
 	return id, nil
 }

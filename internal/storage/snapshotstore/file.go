@@ -96,7 +96,7 @@ func readVerified(path string, limit int) ([]byte, error) {
 	defer file.Close()
 	content := make([]byte, min(info.Size(), int64(limit)))
 	if _, err := io.ReadFull(file, content); err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}
 	end := len(content) - sha256.Size
 	if !bytes.HasPrefix(content, []byte(magic)) || !bytes.Equal(content[end:], checksum(path, content[:end])) {

@@ -217,5 +217,5 @@ func (s *Store) removeIfMatching(path string, matches matcher) error {
 }
 
 func (s *Store) removalError(cause error) error {
-	return fmt.Errorf("remove entity snapshots: %w; if this persists, delete %s, which is only a cache", cause, s.root)
+	return fmt.Errorf("cannot remove entity snapshots: %w; if this persists, delete %s, which is only a cache", cause, s.root)
 }

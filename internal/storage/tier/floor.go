@@ -46,8 +46,8 @@ func FloorConflict(stream evtlog.StreamName, to archive.Floor, watermark evtid.I
 }
 
 const (
-	reasonDeleted = "they have expired or were deleted; continue after them"
-	reasonLost    = "they were missing when the archive was restored or copied; continue after them"
+	reasonDeleted = "they have expired or were deleted; resume reading after them"
+	reasonLost    = "they were unavailable when the archive was restored or copied; resume reading after them"
 )
 
 // PlanRead plans a read from an archive without a bucket. It returns the subranges of r to read, in
@@ -152,7 +152,7 @@ func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, 
 // archive.ErrRejected.
 func CheckLimit(limit int) error {
 	if limit < 1 || limit > archive.MaxSpans {
-		return fmt.Errorf("archive: spans: %w: the limit is %d; give 1 to %d", archive.ErrRejected, limit, archive.MaxSpans)
+		return fmt.Errorf("%w: span limit %d must be between 1 and %d", archive.ErrRejected, limit, archive.MaxSpans)
 	}
 	return nil
 }
@@ -208,11 +208,11 @@ const maxCuts = 1024
 // archive.ErrRejected.
 func CheckCuts(cuts []evtid.ID) error {
 	if len(cuts) < 2 || len(cuts) > maxCuts {
-		return fmt.Errorf("archive: count: %w: it has %d ids; give 2 to %d", archive.ErrRejected, len(cuts), maxCuts)
+		return fmt.Errorf("%w: Count received %d IDs, but requires 2 to %d", archive.ErrRejected, len(cuts), maxCuts)
 	}
 	for i, cut := range cuts[1:] {
 		if !cuts[i].Less(cut) {
-			return fmt.Errorf("archive: count: %w: %q is not above %q; give ascending ids", archive.ErrRejected, cut, cuts[i])
+			return fmt.Errorf("%w: the IDs for Count must be ascending, but %q follows %q", archive.ErrRejected, cut, cuts[i])
 		}
 	}
 	return nil
