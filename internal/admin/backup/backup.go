@@ -55,7 +55,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrLacksRecords is wrapped if a backup was created, but its server could not include all acknowledged records.
+// ErrLacksRecords is wrapped if a backup was created, but could not include all acknowledged records.
 var ErrLacksRecords = errors.New("the backup may be missing acknowledged records")
 
 // Contents describes what [Write] puts into a backup. The zero value is the whole file, without a bucket.
@@ -174,10 +174,17 @@ func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream
 	if err != nil {
 		return streams, err
 	}
-	if len(warnings) > 0 {
-		return streams, fmt.Errorf("created %q, but %w:\n%s", dir, ErrLacksRecords, warnings)
+	return streams, LacksRecords(dir, string(warnings))
+}
+
+// LacksRecords returns an error that wraps [ErrLacksRecords] and lists the warnings about the
+// finished backup in dir. It returns nil if there is no warning text.
+func LacksRecords(dir string, warnings ...string) error {
+	text := strings.Join(warnings, "\n")
+	if text == "" {
+		return nil
 	}
-	return streams, nil
+	return fmt.Errorf("created %q, but %w:\n%s", dir, ErrLacksRecords, text)
 }
 
 // extract writes the tar entries to the archive file and the bucket directory, and returns the

@@ -79,7 +79,13 @@ func (a *API) checkBucketOfBackup(file *filestore.Store, permission operation.Pe
 // may access. It returns a message for each stream that could not be archived completely.
 func (a *API) flush(ctx context.Context, file *filestore.Store, permission operation.Permission) (omissions []string) {
 	streams, omissions := a.findEnds(ctx, file, permission)
-	for i, cause := range a.flushStreams(ctx, file, streams) {
+	causes := a.flushStreams(ctx, file, streams)
+	external, warnings := a.externalStreams(ctx, permission) // after the flush, which may archive a stream's first records
+	omissions = append(omissions, warnings...)
+	for i, cause := range causes {
+		if slices.Contains(external, streams[i].name) {
+			continue
+		}
 		err := streams[i].checkArchived(ctx, file)
 		switch {
 		case err != nil && cause != nil:
@@ -91,6 +97,28 @@ func (a *API) flush(ctx context.Context, file *filestore.Store, permission opera
 		}
 	}
 	return omissions
+}
+
+// externalStreams returns the streams that a program stores outside the data directory's archive,
+// with a warning for each. The warnings name only the streams that permission may access.
+func (a *API) externalStreams(ctx context.Context, permission operation.Permission) (names []evtlog.StreamName, warnings []string) {
+	if a.cfg.Directory == nil {
+		return nil, nil
+	}
+	streams, err := a.cfg.Directory.ExternalStreams(ctx)
+	if err != nil {
+		return nil, []string{fmt.Sprintf("cannot list the streams that are stored in separate archives: %v", err)}
+	}
+	for _, stream := range streams {
+		if a.exposes(permission, stream.Name) {
+			names = append(names, stream.Name)
+			warnings = append(warnings, stream.BackupWarning())
+		}
+	}
+	if len(names) < len(streams) {
+		warnings = append(warnings, "streams that are stored in separate archives are not included; use --data or an admin token to see their names")
+	}
+	return names, warnings
 }
 
 // flushStreams flushes several streams at a time, and returns the result for each one.
