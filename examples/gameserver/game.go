@@ -24,12 +24,19 @@ type game struct {
 func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (*game, error) {
 	// With Commit durability, a command returns after its events are on disk. Redis keeps the
 	// newest 1,000 records, and older records are read from the archive.
-	cfg := runtime.StreamConfig{Name: "codemojex/rounds", Durability: runtime.Commit, Retention: evtlog.KeepLast(1000)}
+	cfg := runtime.StreamConfig{
+		Name:       "codemojex/rounds",
+		Durability: runtime.Commit,
+		Retention:  evtlog.KeepLast(1000),
+	}
 	log, err := rt.Open(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	rounds, err := entity.Start(ctx, log, entity.Config[round, event]{Apply: (*round).apply, Types: events})
+	rounds, err := entity.Start(ctx, log, entity.Config[round, event]{
+		Apply: (*round).apply,
+		Types: events,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +72,8 @@ func (g *game) open(ctx context.Context, name string) error {
 // guess scores, stores and announces a guess. The player and the code form the request ID, so a
 // retried guess counts only once.
 func (g *game) guess(ctx context.Context, name, player, code string) error {
-	written, _, err := g.rounds.DoOnce(ctx, name, player+" "+code, func(r round) ([]event, error) {
+	requestID := player + " " + code
+	written, _, err := g.rounds.DoOnce(ctx, name, requestID, func(r round) ([]event, error) {
 		return r.guess(player, code)
 	})
 	g.announce(ctx, name, written...)
@@ -102,7 +110,7 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 func (g *game) announce(ctx context.Context, name string, written ...event) {
 	for _, e := range written {
 		if _, err := g.rt.Publish(ctx, "codemojex", e.public(name)); err != nil {
-			slog.WarnContext(ctx, "an announcement is lost", "round", name, "error", err)
+			slog.WarnContext(ctx, "publishing an announcement failed", "round", name, "error", err)
 		}
 	}
 }

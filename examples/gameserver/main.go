@@ -38,12 +38,12 @@ type options struct {
 func main() {
 	cache, _ := os.UserCacheDir() // fine for a demo; use a permanent directory in production
 	var o options
-	flag.StringVar(&o.addr, "addr", "127.0.0.1:8080", "address to serve HTTP on")
-	flag.StringVar(&o.dir, "data", filepath.Join(cache, "evtlog", "codemojex"), "directory of the log, without -nodes")
-	flag.StringVar(&o.redis, "redis", "", "URL of a Redis that several servers share")
-	flag.StringVar(&o.nodes, "nodes", "", "addresses of the archive nodes that they share, separated by commas")
-	flag.StringVar(&o.bots, "bots", "mira,jonas", "names of the bots, separated by commas")
-	flag.DurationVar(&o.length, "round", 2*time.Minute, "length of a round; the same on all servers")
+	flag.StringVar(&o.addr, "addr", "127.0.0.1:8080", "HTTP listen `address`")
+	flag.StringVar(&o.dir, "data", filepath.Join(cache, "evtlog", "codemojex"), "data `directory`, used unless -redis and -nodes are set")
+	flag.StringVar(&o.redis, "redis", "", "`URL` of a Redis server shared by several game servers (requires -nodes)")
+	flag.StringVar(&o.nodes, "nodes", "", "comma-separated `addresses` of the archive nodes (requires -redis)")
+	flag.StringVar(&o.bots, "bots", "mira,jonas", "comma-separated `names` of the computer players")
+	flag.DurationVar(&o.length, "round", 2*time.Minute, "duration of a round, which must be the same on all servers")
 	flag.Parse()
 	if err := run(context.Background(), o); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -53,10 +53,10 @@ func main() {
 
 func run(ctx context.Context, o options) error {
 	if o.length <= 0 {
-		return fmt.Errorf("-round %s is not a length; give one such as 2m", o.length)
+		return fmt.Errorf("invalid -round %s: must be a positive duration, such as 2m", o.length)
 	}
 	if (o.redis == "") != (o.nodes == "") {
-		return errors.New("servers share both Redis and the archive; give -redis and -nodes, or neither")
+		return errors.New("-redis and -nodes must be used together")
 	}
 	if o.nodes == "" {
 		rt, err := embedded.Start(ctx, o.dir, runtime.Config{})

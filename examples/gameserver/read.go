@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-var errStillOpen = errors.New("the round is still open, so its codes are secret; ask again once it is settled")
+var errStillOpen = errors.New("cannot replay a round that is still in progress; try again after the round ends")
 
 // roundName returns the record key of a round. The key consists of three letters and 11 digits,
 // which is the format that Announcement.Job requires.

@@ -8,8 +8,8 @@ import (
 )
 
 var (
-	errNoRound = errors.New("there is no such round; join one with POST /rounds")
-	errOver    = errors.New("the round is over; join the next one with POST /rounds")
+	errNoRound = errors.New("round not found; join a round with POST /rounds")
+	errOver    = errors.New("the round is over; join the next round with POST /rounds")
 )
 
 // event is something that has happened in a round.

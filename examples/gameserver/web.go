@@ -20,9 +20,9 @@ var files embed.FS
 var (
 	validPlayer = regexp.MustCompile(`^[a-z0-9-]{1,16}$`).MatchString
 
-	errBadGuess  = fmt.Errorf("a guess needs a player of up to 16 characters a-z, 0-9 and -, and a code of %d different emojis of %s", codeLength, emojis)
-	errBadAfter  = errors.New("after is not an id; give the id of the last event that you have, or leave it out")
-	errBadWindow = errors.New("from and to are not a window; give two times such as 2026-01-31T14:30:00Z, the earlier one first")
+	errBadGuess  = fmt.Errorf("invalid guess: player must be 1 to 16 lowercase letters, digits or hyphens, and code must be %d different emojis from %s", codeLength, emojis)
+	errBadAfter  = errors.New(`invalid parameter "after": must be a record ID`)
+	errBadWindow = errors.New(`invalid time range: "from" and "to" must be times such as 2026-01-31T14:30:00Z, in ascending order`)
 )
 
 // site serves the game over HTTP. It does not mount httplog or the console, because they would
@@ -156,14 +156,14 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 	case errors.Is(err, errBadGuess), errors.Is(err, errBadAfter), errors.Is(err, errBadWindow):
 		http.Error(w, err.Error(), http.StatusBadRequest)
 	case errors.Is(err, evtlog.ErrBadField): // the name in the path is not a valid record key
-		http.Error(w, "the name in the path is too long, or has a NUL; correct it", http.StatusBadRequest)
+		http.Error(w, "invalid name in the path: too long or contains a NUL byte", http.StatusBadRequest)
 	case errors.Is(err, errNoRound):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, errOver), errors.Is(err, errStillOpen):
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
 		// Other errors can quote a record, and thus a secret, so they are not sent to the client.
-		slog.WarnContext(r.Context(), "a request has failed", "path", r.URL.Path, "error", err)
-		http.Error(w, "the log is unavailable; send the same request again", http.StatusServiceUnavailable)
+		slog.WarnContext(r.Context(), "request failed", "path", r.URL.Path, "error", err)
+		http.Error(w, "the event log is unavailable; retry the request", http.StatusServiceUnavailable)
 	}
 }

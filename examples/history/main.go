@@ -32,8 +32,8 @@ const (
 )
 
 var (
-	bucketDir = flag.String("bucket", "", "a new directory in which the Parquet files stay")
-	rounds    = flag.Int("rounds", 100, "number of orders of each customer")
+	bucketDir = flag.String("bucket", "", "keep the Parquet files in this new `directory` (default: a temporary directory)")
+	rounds    = flag.Int("rounds", 100, "number of orders per customer")
 )
 
 type order struct {
@@ -70,7 +70,7 @@ func run(ctx context.Context) error {
 	if err := os.RemoveAll(lost); err != nil {
 		return err
 	}
-	fmt.Println("lost Redis and the archive; the Parquet files are in", bucket)
+	fmt.Println("deleted the data directory, keeping only a copy of the Parquet files in", bucket)
 
 	empty, err := archivefile.Open(filepath.Join(temporary, "restored.db"))
 	if err != nil {
@@ -123,7 +123,7 @@ func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("moved %d orders to %s: %d bytes of Parquet\n", *rounds*customers, usage.Location, usage.Bytes)
+	fmt.Printf("uploaded %d orders to the bucket %s (%d bytes of Parquet)\n", *rounds*customers, usage.Location, usage.Bytes)
 
 	erased, err := orders.Erase(ctx, erasedCustomer)
 	if err != nil {
@@ -149,12 +149,12 @@ func restore(ctx context.Context, rt *runtime.Runtime, store *history.Archive) e
 			return err
 		}
 		if record.Key() == erasedCustomer {
-			return fmt.Errorf("the erased record %s is back", record.ID)
+			return fmt.Errorf("erased record %s reappeared after the restore", record.ID)
 		}
 		read++
 	}
 	if want := *rounds * (customers - 1); read != want {
-		return fmt.Errorf("read %d orders after the restore, want %d", read, want)
+		return fmt.Errorf("read %d orders after the restore, but expected %d", read, want)
 	}
 	fmt.Printf("restored the stream from the Parquet files, and read %d orders\n", read)
 	return nil

@@ -26,8 +26,8 @@ import (
 
 func main() {
 	cache, _ := os.UserCacheDir() // fine for a demo; use a permanent directory in production
-	dir := flag.String("data", filepath.Join(cache, "evtlog", "orders"), "directory of the events and the table")
-	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
+	dir := flag.String("data", filepath.Join(cache, "evtlog", "orders"), "`directory` that stores the events and the SQLite database")
+	addr := flag.String("addr", "127.0.0.1:8080", "HTTP listen `address`")
 	flag.Parse()
 	if err := run(context.Background(), *dir, *addr); err != nil {
 		fmt.Fprintln(os.Stderr, err)

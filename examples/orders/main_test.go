@@ -68,6 +68,9 @@ func TestRetriesAndRacesChangeAnOrderOnce(t *testing.T) {
 	if status, reply := change(s, placed[0], "shipped", "early"); status != http.StatusBadRequest {
 		t.Errorf("shipping before payment: %d %s", status, reply)
 	}
+	if status, reply := change(s, order{ID: placed[0].ID}, "paid", "unversioned"); status != http.StatusBadRequest || !strings.Contains(reply, "has no version") {
+		t.Errorf("a payment without a version: %d %s", status, reply)
+	}
 	pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
 	first, again := concurrently(pay), concurrently(pay)
 	want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)

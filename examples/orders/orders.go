@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	errNoOrder    = errors.New("there is no such order")
-	errBadRequest = errors.New("bad request")
+	errNoOrder    = errors.New("order not found")
+	errBadRequest = errors.New("invalid request")
 )
 
 // next maps each order status to the statuses that may follow it.
@@ -42,7 +42,7 @@ type service struct{ orders *runtime.Stream }
 // it, so a retry refers to the same order even after evtlog has forgotten the idempotency key.
 func (s service) place(ctx context.Context, request string, e event) (order, error) {
 	if request == "" || e.Customer == "" || e.Cents <= 0 {
-		return order{}, fmt.Errorf("%w: send an Idempotency-Key, a customer, and cents above 0", errBadRequest)
+		return order{}, fmt.Errorf("%w: an Idempotency-Key header, a customer and a positive number of cents are required", errBadRequest)
 	}
 	id := fmt.Sprintf("%.12x", sha256.Sum256(fmt.Appendf(nil, "%q %q", e.Customer, request)))
 	e.Status = "placed"
@@ -64,8 +64,11 @@ func (s service) change(ctx context.Context, request, id string, version evtlog.
 	if err != nil {
 		return o, err
 	}
-	if o.Version != version || !slices.Contains(next[o.Status], status) {
-		return o, fmt.Errorf("%w: at version %s the order is %s, and can become %q", errBadRequest, o.Version, o.Status, next[o.Status])
+	if o.Version != version {
+		return o, fmt.Errorf("%w: the order has no version %q; get the order to find its current version", errBadRequest, version)
+	}
+	if !slices.Contains(next[o.Status], status) {
+		return o, fmt.Errorf("%w: cannot change the status from %q to %q", errBadRequest, o.Status, status)
 	}
 	return s.save(ctx, request, o, event{Status: status})
 }
@@ -94,7 +97,8 @@ func (s service) load(ctx context.Context, id string, version evtlog.ID) (order,
 		if err != nil {
 			return o, err
 		}
-		if err := rec.Unmarshal(&o.event); err != nil { // overwrites only the fields that the event contains
+		// Unmarshal overwrites only the fields that the event contains.
+		if err := rec.Unmarshal(&o.event); err != nil {
 			return o, err
 		}
 		o.Version = rec.ID

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	_ "github.com/ncruces/go-sqlite3/driver" // SQLite without cgo
-	_ "github.com/ncruces/go-sqlite3/embed"  // its code
+	_ "github.com/ncruces/go-sqlite3/embed"  // the SQLite binary that the driver runs
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/runtime"
@@ -53,8 +53,9 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 		}
 	}
 	_, err := group.ConsumeBatches(ctx, p.apply, runtime.ConsumerConfig{
-		Ordered: true, Workers: 500, // the maximum batch size
-		MaxDeliveries: -1,              // retry indefinitely, so that a database outage skips no events
+		Ordered:       true,
+		Workers:       500,             // the maximum batch size
+		MaxDeliveries: -1,              // retry forever, so that a database outage skips no events
 		MinIdle:       5 * time.Second, // how soon the next process takes over after a crash
 	})
 	return err
@@ -72,7 +73,8 @@ func (p projection) apply(ctx context.Context, batch []evtlog.Delivery) error {
 		if err := d.Unmarshal(&e); err != nil {
 			return evtlog.Dead(err.Error())
 		}
-		if _, err := tx.ExecContext(ctx, upsert, d.Key(), d.ID.String(), e.Status, e.Customer, e.Cents); err != nil {
+		row := []any{d.Key(), d.ID.String(), e.Status, e.Customer, e.Cents}
+		if _, err := tx.ExecContext(ctx, upsert, row...); err != nil {
 			return err
 		}
 	}

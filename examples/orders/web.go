@@ -22,7 +22,7 @@ func routes(s service, table projection) http.Handler {
 		return s.load(r.Context(), r.PathValue("id"), evtlog.ID{})
 	}))
 	mux.Handle("GET /totals", reply(func(r *http.Request, _ order) (any, error) { return table.totals(r.Context()) }))
-	return http.TimeoutHandler(mux, 30*time.Second, "the log is unavailable; retry the request")
+	return http.TimeoutHandler(mux, 30*time.Second, "request timed out, and its outcome is uncertain; retry with the same Idempotency-Key")
 }
 
 // reply calls handle with the body of a POST, and sends its result as JSON, or its error as text.
@@ -30,7 +30,7 @@ func reply(handle func(*http.Request, order) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body order
 		if err := json.NewDecoder(r.Body).Decode(&body); err != nil && r.Method == http.MethodPost {
-			http.Error(w, fmt.Sprint("the body is not an order in JSON: ", err), http.StatusBadRequest)
+			http.Error(w, fmt.Sprint("invalid request body: ", err), http.StatusBadRequest)
 			return
 		}
 		result, err := handle(r, body)
@@ -40,9 +40,9 @@ func reply(handle func(*http.Request, order) (any, error)) http.HandlerFunc {
 		case errors.Is(err, errBadRequest):
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		case errors.Is(err, evtlog.ErrConflict):
-			http.Error(w, "the order has changed; GET it, and decide again", http.StatusConflict)
+			http.Error(w, "the order was changed by another request; get its current version and try again", http.StatusConflict)
 		case errors.Is(err, evtlog.ErrIdempotencyMismatch):
-			http.Error(w, "this Idempotency-Key belongs to another request; use a new one", http.StatusUnprocessableEntity)
+			http.Error(w, "the Idempotency-Key was already used for a different request; use a new key", http.StatusUnprocessableEntity)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:

@@ -106,7 +106,7 @@ function drawRace() {
   const beaten = round.beaten?.score > round.best.get(me);
   $("#toast").className = beaten ? "beaten" : "";
   put($("#toast"), beaten ? `You were beaten by ${round.beaten.by}, with ${round.beaten.score}` :
-    leaders.length > 1 ? `Level at ${top}: the first to get there leads` : leaders[0] === me ? `You lead with ${top}` : top ? `${leaders[0]} leads with ${top}` : "");
+    leaders.length > 1 ? `Tied at ${top}: the earlier guess leads` : leaders[0] === me ? `You lead with ${top}` : top ? `${leaders[0]} leads with ${top}` : "");
 }
 
 // drawClock displays the remaining time. The server decides when the round ends.
@@ -126,8 +126,8 @@ async function finish() {
   await new Promise(done => setTimeout(done, calm.matches ? 0 : 900)); // let the tile animation finish
   $("#play").hidden = true; $("#after").hidden = false;
   put($("#result h2"), score === full ? (won ? "You cracked it!" : `${winner} cracked it`) : won ? "You win!" : winner ? `${winner} wins` : "Time is up");
-  put($("#result p"), (score === full ? `After ${minutes(Date.parse(round.settled) - Date.parse(round.opened))}. ` : winner ? `Time is up at ${score} of ${full}. ` : "") +
-    (!tries ? "You made no guess." : won ? `You made ${plural(tries, "guess", "guesses")}.` : `Your best was ${round.best.get(me)}.`));
+  put($("#result p"), (score === full ? `After ${minutes(Date.parse(round.settled) - Date.parse(round.opened))}. ` : winner ? `Time ran out with a top score of ${score} out of ${full}. ` : "") +
+    (!tries ? "You made no guesses." : won ? `You made ${plural(tries, "guess", "guesses")}.` : `Your best score was ${round.best.get(me)}.`));
   $("#result .code").replaceChildren(...secret.map((emoji, i) => h("li", { "aria-label": names[emoji], "--i": i }, show(emoji))));
   $("#after").scrollTop = 0;
   $("#result h2").focus();
