@@ -227,7 +227,7 @@ func javaScript(t *testing.T, heading, url string) *client {
 func python(t *testing.T, url string) *client {
 	requireTool(t, "python3")
 	c := newClient("Python")
-	c.run(t, t.TempDir(), "python3", "-c", snippet(t, "Python", url))
+	c.run(t, t.TempDir(), "python3", "-c", snippet(t, "Follow a stream in Python", url))
 	return c
 }
 
@@ -276,8 +276,8 @@ func TestClientsReadEverything(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.open(t, origin, snippet(t, "Browser", s.url(t)))
-	clients := []*client{p.client, javaScript(t, "JavaScript", s.url(t)), python(t, s.url(t))}
+	p.open(t, origin, snippet(t, "Follow a stream in a browser", s.url(t)))
+	clients := []*client{p.client, javaScript(t, "Follow a stream in Node.js", s.url(t)), python(t, s.url(t))}
 	for _, c := range clients {
 		c.await(t, 1)
 	}
@@ -299,8 +299,8 @@ func TestCurlSnippetAppendsAndReads(t *testing.T) {
 	tools.Test(t)
 	requireTool(t, "curl")
 	s := newSite(t)
-	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "curl", s.url(t))).Output()
-	if err != nil || !strings.Contains(string(out), `"data":{"event":"hello"}`) {
+	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "Append and read with curl", s.url(t))).Output()
+	if err != nil || !strings.Contains(string(out), `"key":"ada","data":{"total":12.5}`) {
 		t.Errorf("%s, %v", out, err)
 	}
 }
@@ -331,7 +331,7 @@ func TestConsumerGroupSnippetReceivesTrimmedRecords(t *testing.T) {
 			want = append(want, id.String())
 		}
 	}
-	member := javaScript(t, "Consumer group", strings.TrimSuffix(srv.URL(), "/0"))
+	member := javaScript(t, "Join a consumer group through Redis", strings.TrimSuffix(srv.URL(), "/0"))
 	appendSome(1) // too few records for a trim, which must wait until the snippet has created its group
 	member.await(t, len(want))
 	appendSome(200)

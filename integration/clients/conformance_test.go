@@ -32,9 +32,9 @@ func TestConformance(t *testing.T) {
 		case r.Status != "passed" && r.Status != "failed":
 			continue
 		case plain[i].Status == "passed":
-			counts["pass as they are"]++
+			counts["pass unchanged"]++
 		case r.Status == "passed":
-			counts["pass only with the translation"]++
+			counts["pass only with the adapter"]++
 		default:
 			counts[featureOf(r)]++
 			t.Logf("%s: %s: %s", featureOf(r), r.FullName, r.message())

@@ -80,7 +80,7 @@ func TestOfficialClientStoresEachEventOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startServer(t, p, redis, `streams: [{name: "shop/*"}]`)
-			s.runScript(snippet(t, "Writing from JavaScript", s.url()) + "\n" + string(script))
+			s.runScript(snippet(t, "Append from Node.js", s.url()) + "\n" + string(script))
 			stored := map[string][]int{}
 			for line := range strings.Lines(readPages(t, s.url()+"/shop/orders?page")) {
 				var record struct {

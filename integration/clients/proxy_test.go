@@ -176,9 +176,9 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	d := deploy(t, evtlog.Keep{}, otherOrigin)
 	proxy := startNginx(t, d.cfg.HTTP.Listen, samePages)
 	streams := proxy + "/streams"
-	html := snippet(t, "Browser", streams)
+	html := snippet(t, "Follow a stream in a browser", streams)
 	tabs := []*browser.Page{same.open(t, proxy, html), other.open(t, otherOrigin, html)}
-	clients := []*client{same.client, other.client, python(t, streams), javaScript(t, "JavaScript", streams)}
+	clients := []*client{same.client, other.client, python(t, streams), javaScript(t, "Follow a stream in Node.js", streams)}
 	ids := d.append(20)
 	wantExactly(t, ids, clients...)
 
@@ -243,7 +243,7 @@ func TestPageReportsRecordsTrimmedWhileItSlept(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	t.Cleanup(network.Close)
-	tab := p.open(t, origin, sleepingPhoneScript+snippet(t, "Browser", network.URL))
+	tab := p.open(t, origin, sleepingPhoneScript+snippet(t, "Follow a stream in a browser", network.URL))
 	ids := d.append(1)
 	wantExactly(t, ids, p.client)
 

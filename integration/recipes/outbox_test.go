@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
 	"slices"
@@ -76,7 +77,9 @@ func (s *shop) start() (*runtime.Runtime, *runtime.Stream) {
 // startRelay starts a process that runs the relay.
 func (s *shop) startRelay() (*runtime.Runtime, *runtime.Stream) {
 	rt, stream := s.start()
-	must(0, rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, s.db, stream) }))
+	db := s.db
+	err := rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, db, stream) })
+	must(0, err)
 	return rt, stream
 }
 
@@ -92,6 +95,42 @@ func (s *shop) wantEachOnce(stream *runtime.Stream, n int) {
 	slices.Sort(got)
 	if len(got) != n || len(slices.Compact(slices.Clone(got))) != n {
 		s.t.Errorf("the log has the rows %v, want 1 to %d", got, n)
+	}
+}
+
+// markPaid updates an order and inserts its event in one transaction.
+func markPaid(ctx context.Context, db *sql.DB, order string) error {
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	_, err = tx.ExecContext(ctx, `UPDATE orders SET status = 'paid' WHERE id = ?`, order)
+	if err != nil {
+		return err
+	}
+	const insert = `INSERT INTO outbox (key, type, data) VALUES (?, ?, ?)`
+	if _, err := tx.ExecContext(ctx, insert, order, "paid", `{"customer":"ada"}`); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+func TestRelayAppendsTheEventOfATransaction(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.exec(`CREATE TABLE orders AS SELECT 'order-42' AS id, 'placed' AS status`)
+	must(0, markPaid(t.Context(), s.db, "order-42"))
+	_, stream := s.startRelay()
+	s.wantEachOnce(stream, 1)
+	for record, err := range stream.Read(wait.Context(t), evtlog.Window{}) {
+		var got string
+		for _, field := range must(record, err).Fields {
+			got += fmt.Sprintf("%-5s %s\n", field.Name, field.Value)
+		}
+		if page := must(os.ReadFile("../../docs/develop/outbox.md")); !strings.Contains(string(page), "```text\n"+got+"```") {
+			t.Errorf("the page does not show the record:\n%s", got)
+		}
 	}
 }
 

@@ -25,11 +25,12 @@ func toActor(root *actor.RootContext, pid *actor.PID) evtlog.Handler {
 
 const batchSize = 100
 
-// relay moves the rows of the table outbox to a stream, until ctx ends.
+// relay moves the rows of the outbox table to a stream until ctx is cancelled.
 func relay(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 	for {
 		var hasRows bool
-		if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM outbox)`).Scan(&hasRows); err != nil {
+		err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM outbox)`).Scan(&hasRows)
+		if err != nil {
 			return err
 		}
 		if !hasRows {
@@ -40,20 +41,21 @@ func relay(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 				continue
 			}
 		}
-		err := relayBatch(ctx, db, stream)
-		if err != nil && !errors.Is(err, evtlog.ErrConflict) { // after a conflict, another relay has sent the batch
+		// A conflict means that another relay has appended the batch.
+		err = relayBatch(ctx, db, stream)
+		if err != nil && !errors.Is(err, evtlog.ErrConflict) {
 			return err
 		}
 	}
 }
 
-// relayBatch deletes the rows of the last batch, and appends the next one.
+// relayBatch deletes the rows of the previous batch, and appends the next batch.
 func relayBatch(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 	last, err := stream.Last(ctx)
 	if err != nil {
 		return err
 	}
-	if err := deleteSentRows(ctx, db, stream, last); err != nil {
+	if err := deleteSent(ctx, db, stream, last); err != nil {
 		return err
 	}
 	records, err := readRows(ctx, db)
@@ -67,8 +69,8 @@ func relayBatch(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 	return err
 }
 
-// deleteSentRows deletes the rows of the batch that ends at last, once the archive has it.
-func deleteSentRows(ctx context.Context, db *sql.DB, stream *runtime.Stream, last evtlog.ID) error {
+// deleteSent waits until the batch that ends at last is archived, and deletes its rows.
+func deleteSent(ctx context.Context, db *sql.DB, stream *runtime.Stream, last evtlog.ID) error {
 	if last.IsZero() {
 		return nil
 	}
@@ -80,7 +82,8 @@ func deleteSentRows(ctx context.Context, db *sql.DB, stream *runtime.Stream, las
 		return err
 	}
 	defer tx.Rollback()
-	for record, err := range stream.Read(ctx, evtlog.Window{To: last, Reverse: true, Limit: batchSize}) {
+	newest := evtlog.Window{To: last, Reverse: true, Limit: batchSize}
+	for record, err := range stream.Read(ctx, newest) {
 		if errors.Is(err, evtlog.ErrGap) {
 			break // the older records have expired
 		}
@@ -97,17 +100,23 @@ func deleteSentRows(ctx context.Context, db *sql.DB, stream *runtime.Stream, las
 
 // readRows returns the oldest rows as records.
 func readRows(ctx context.Context, db *sql.DB) (records [][]evtlog.Field, err error) {
-	rows, err := db.QueryContext(ctx, `SELECT n, key, type, data FROM outbox ORDER BY n LIMIT ?`, batchSize)
+	const query = `SELECT n, key, type, data FROM outbox ORDER BY n LIMIT ?`
+	rows, err := db.QueryContext(ctx, query, batchSize)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		fields := []evtlog.Field{{Name: "row"}, {Name: evtlog.KeyField}, {Name: evtlog.TypeField}, {Name: evtlog.DataField}}
-		if err := rows.Scan(&fields[0].Value, &fields[1].Value, &fields[2].Value, &fields[3].Value); err != nil {
+		var n, key, eventType, data string
+		if err := rows.Scan(&n, &key, &eventType, &data); err != nil {
 			return nil, err
 		}
-		records = append(records, fields)
+		records = append(records, []evtlog.Field{
+			evtlog.F("row", n),
+			evtlog.F(evtlog.KeyField, key),
+			evtlog.F(evtlog.TypeField, eventType),
+			evtlog.F(evtlog.DataField, data),
+		})
 	}
 	return records, rows.Err()
 }

@@ -1,4 +1,4 @@
-// This file continues the snippet "Writing from JavaScript" of docs/develop/clients.md.
+// This file continues the snippet "Append from Node.js" of docs/develop/clients.md.
 import assert from "node:assert/strict"
 import { once } from "node:events"
 import { stream } from "@durable-streams/client"

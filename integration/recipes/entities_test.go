@@ -1,0 +1,166 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
+	"github.com/evtlog/evtlog/runtime/entity"
+)
+
+// CartEvent is one of the three types below.
+type CartEvent any
+
+type ItemAdded struct {
+	Item string `json:"item"`
+}
+
+type CheckedOut struct {
+	Customer string `json:"customer"`
+}
+
+type Abandoned struct{}
+
+var cartEvents = evtlog.Types[CartEvent]{
+	"item-added":  ItemAdded{},
+	"checked-out": CheckedOut{},
+	"abandoned":   Abandoned{},
+}
+
+// Cart is the state of one cart. The zero value is a cart without any events.
+type Cart struct {
+	Items  []string
+	Closed bool
+}
+
+func (c *Cart) Apply(event CartEvent) {
+	switch e := event.(type) {
+	case ItemAdded:
+		c.Items = append(c.Items, e.Item)
+	case CheckedOut, Abandoned:
+		c.Closed = true
+	}
+}
+
+func (c *Cart) Open() bool { return len(c.Items) > 0 && !c.Closed }
+
+var cartConfig = entity.Config[Cart, CartEvent]{
+	Apply: (*Cart).Apply,
+	Types: cartEvents,
+	Clone: func(c Cart) Cart {
+		c.Items = slices.Clone(c.Items)
+		return c
+	},
+}
+
+var errCartNotOpen = errors.New("the cart is not open")
+
+func addItem(item string) func(Cart) ([]CartEvent, error) {
+	return func(c Cart) ([]CartEvent, error) {
+		if c.Closed {
+			return nil, errCartNotOpen
+		}
+		return []CartEvent{ItemAdded{Item: item}}, nil
+	}
+}
+
+func checkOut(customer string) func(Cart) ([]CartEvent, error) {
+	return func(c Cart) ([]CartEvent, error) {
+		if !c.Open() {
+			return nil, errCartNotOpen
+		}
+		return []CartEvent{CheckedOut{Customer: customer}}, nil
+	}
+}
+
+// abandonCarts returns a handler that closes a record's cart if the cart is still open.
+func abandonCarts(carts *entity.Entities[Cart, CartEvent]) evtlog.Handler {
+	return func(ctx context.Context, d evtlog.Delivery) error {
+		_, err := carts.Do(ctx, d.Key(), func(c Cart) ([]CartEvent, error) {
+			if !c.Open() {
+				return nil, nil
+			}
+			return []CartEvent{Abandoned{}}, nil
+		})
+		return err
+	}
+}
+
+func Example_entitiesCart() {
+	dir := must(os.MkdirTemp("", "carts"))
+	defer os.RemoveAll(dir)
+
+	ctx := context.Background()
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer rt.Stop(ctx)
+
+	stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/carts", Durability: runtime.Commit})
+	if err != nil {
+		log.Fatal(err)
+	}
+	carts, err := entity.Start(ctx, stream, cartConfig)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	events, err := carts.Do(ctx, "cart-1", addItem("tea"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("appended %+v\n", events)
+
+	_, err = carts.Do(ctx, "cart-2", checkOut("bob"))
+	fmt.Println("cannot check out cart-2:", err)
+
+	for range 2 {
+		events, duplicate, err := carts.DoOnce(ctx, "cart-1", "request-7", addItem("honey"))
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("appended %+v, duplicate: %t\n", events, duplicate)
+	}
+
+	cart, _, err := carts.State(ctx, "cart-1")
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%+v\n", cart)
+
+	mail := cartEvents.Handler(func(_ context.Context, d evtlog.Delivery, event CartEvent) error {
+		if e, ok := event.(CheckedOut); ok {
+			fmt.Printf("mailing the receipt for %s to %s\n", d.Key(), e.Customer)
+		}
+		return nil // acknowledges the record
+	})
+	if _, err := stream.Group("mail").Consume(ctx, mail, runtime.ConsumerConfig{}); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := carts.Do(ctx, "cart-1", checkOut("ada")); err != nil {
+		log.Fatal(err)
+	}
+	if err := rt.Drain(ctx); err != nil { // waits until the consumer has caught up
+		log.Fatal(err)
+	}
+
+	afterADay := runtime.ConsumerConfig{Delay: 24 * time.Hour}
+	if _, err := stream.Group("abandon").Consume(ctx, abandonCarts(carts), afterADay); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// appended [{Item:tea}]
+	// cannot check out cart-2: the cart is not open
+	// appended [{Item:honey}], duplicate: false
+	// appended [], duplicate: true
+	// {Items:[tea honey] Closed:false}
+	// mailing the receipt for cart-1 to ada
+}
