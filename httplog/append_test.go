@@ -67,7 +67,7 @@ func TestBinaryFieldsAreReadAndCopied(t *testing.T) {
 	s.do(http.MethodPost, "/cm/feed?records", read.body).want(t, "copy", 204, "")
 	s.do(http.MethodPost, "/cm/feed?records", `[{},{"total":1}]`).want(t, "an event", 400, "element 2")
 	s.do(http.MethodPost, "/cm/feed?records", `[{},{"fields":{"id":"1"}}]`).want(t, "a field id", 400, "reserved")
-	s.do(http.MethodPost, "/cm/feed?records=false", `{}`).want(t, "a value", 400, "leave it out")
+	s.do(http.MethodPost, "/cm/feed?records=false", `{}`).want(t, "a value", 400, "without a value")
 	if page, err := runtime.ReadPage(t.Context(), s.log, id); err != nil || len(page.Records) != 1 || !slices.Equal(page.Records[0].Fields, fields) {
 		t.Errorf("the copy is %#v, %v", page.Records, err)
 	}

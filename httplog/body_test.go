@@ -50,14 +50,14 @@ func TestBodyFormatsAndEncodingsAreValidated(t *testing.T) {
 		"a wrong line":        {"1\n\n{\n2", []string{contentType, ndjsonType}, 400, "line 3"},
 		"no lines":            {"\n\n", []string{contentType, ndjsonType}, 400, "empty"},
 		"data in a header":    {``, []string{"ce-id", "7", "ce-data", "1"}, 400, "as the request body"},
-		"a binary attribute":  {`1`, []string{"ce-id", "%ff"}, 400, "not UTF-8"},
+		"a binary attribute":  {`1`, []string{"ce-id", "%ff"}, 400, "not valid UTF-8"},
 		"a wrong CloudEvent":  {`{`, []string{contentType, jsonType, "ce-id", "7"}, 400, "invalid JSON"},
 		"a sequence":          {`1`, []string{"Stream-Seq", "1"}, 400, "not supported"},
 		"the end of a stream": {``, []string{"Stream-Closed", "true"}, 400, "instead of closing"},
 	} {
 		s.do("POST", "/cm/feed", c.body, c.headers...).want(t, name, c.status, c.text)
 	}
-	s.do("POST", "/cm/feed?records", `{}`, "ce-id", "7").want(t, "a CloudEvent as records", 400, "one event")
+	s.do("POST", "/cm/feed?records", `{}`, "ce-id", "7").want(t, "a CloudEvent as records", 400, "cannot be combined")
 	s.wantLength(0)
 
 	s.do("POST", "/cm/feed", gzipped(strings.Repeat(" ", 99_999)+"1"), encoding, "gzip").want(t, "the limit", 204, "")
@@ -83,7 +83,7 @@ func TestALongBatchIsAppendedInParts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	long := numbers(0, 1200)
-	s.do("POST", "/cm/feed?if-last=-1", long).want(t, "a condition", 413, "in parts")
+	s.do("POST", "/cm/feed?if-last=-1", long).want(t, "a condition", 413, "split the batch")
 	s.do("POST", "/cm/feed?records&key=a", "["+strings.Repeat("{},", 600)+`{"key":"b"}]`).want(t, "a wrong last record", 400, "record 601")
 	s.wantLength(0)
 	first := s.do("POST", "/cm/feed", long, "Idempotency-Key", "1")

@@ -225,7 +225,7 @@ func TestParametersThatWouldBeIgnoredAreRejected(t *testing.T) {
 	s := newSite(t, Options{})
 	for query, hint := range map[string]string{
 		"Key=ada": "parameter key", "OFFSET=now": "parameter offset", "Limit=1": "parameter limit", "reverse": "reverse", "if-last=-1": "POST",
-		"from=": "from is empty", "to=1h&to=2h": "to is empty or repeated", "offset=now&live=sse&live=long-poll": "live is empty or repeated",
+		"from=": "from must have exactly one non-empty", "to=1h&to=2h": "to must have exactly one", "offset=now&live=sse&live=long-poll": "live must have exactly one",
 	} {
 		s.get("/cm/feed?"+query).want(t, query, 400, hint)
 	}
