@@ -65,7 +65,7 @@ func (c *console) serveAction(w http.ResponseWriter, r *http.Request) {
 	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10))
 	body.DisallowUnknownFields() // with a misspelt dry_run, the action would be carried out
 	if err := body.Decode(&a); err != nil {
-		reject(w, http.StatusBadRequest, fmt.Errorf("the body is no action: %w", err))
+		reject(w, http.StatusBadRequest, fmt.Errorf("invalid action in the request body: %w", err))
 		return
 	}
 	if !c.source.isOpen(a.Stream) {
@@ -89,7 +89,7 @@ func (c *console) serveAction(w http.ResponseWriter, r *http.Request) {
 
 func (c *console) authorize(r *http.Request, a Action) error {
 	if c.opts.Authorize == nil {
-		return errors.New("this console is read only: the program gave no Options.Authorize")
+		return errors.New("this console is read-only; set Options.Authorize to allow changes")
 	}
 	return c.opts.Authorize(r, a)
 }
@@ -100,13 +100,13 @@ func (c *console) runAction(ctx context.Context, a Action) (text string, err err
 	switch a.Do {
 	case Pause:
 		if a.DryRun {
-			return "Its consumers finish the records that they are handling, then pause.", nil
+			return "The group's consumers will finish their current records and then pause.", nil
 		}
 		_, err := operation.SetPaused{Stream: a.Stream, Group: a.Group, Paused: true}.Run(ctx, sys)
 		return "Paused.", err
 	case Resume:
 		if a.DryRun {
-			return "Its consumers continue where they stopped.", nil
+			return "The group's consumers will continue from where they stopped.", nil
 		}
 		_, err := operation.SetPaused{Stream: a.Stream, Group: a.Group}.Run(ctx, sys)
 		return "Resumed.", err
@@ -123,14 +123,14 @@ func (c *console) runAction(ctx context.Context, a Action) (text string, err err
 		return c.retryAll(ctx, sys, a)
 	case RetryNow:
 		if a.DryRun {
-			return "Skips the backoff before the record's next attempt.", nil
+			return "The record will be retried immediately, without waiting for its backoff.", nil
 		}
 		_, err := operation.RetryNow{Stream: a.Stream, Group: a.Group, Record: a.Record}.Run(ctx, sys)
-		return "Asked for the next attempt of " + a.Record.String() + ".", err
+		return "Requested an immediate retry of " + a.Record.String() + ".", err
 	case DeadLetterNow:
 		return c.deadLetterNow(ctx, sys, a)
 	}
-	return "", fmt.Errorf("there is no action %q", a.Do)
+	return "", fmt.Errorf("unknown action %q", a.Do)
 }
 
 // retryOrDrop retries or drops a dead letter. The lock prevents a double click from delivering the
@@ -148,21 +148,21 @@ func (c *console) retryOrDrop(ctx context.Context, sys *operation.System, a Acti
 	case err != nil:
 		return "", err
 	case len(letters) == 0:
-		return "", fmt.Errorf("the dead letter %s is gone: it was already retried or dropped", a.DeadLetter)
+		return "", fmt.Errorf("dead letter %s was already retried or dropped", a.DeadLetter)
 	case a.Do == Drop && a.DryRun:
-		return "Takes the dead letter off this list. The record itself stays in the log.", nil
+		return "The dead letter will be removed from this list. The original record stays in the stream.", nil
 	case a.Do == Drop:
 		return "Dropped.", nil
 	case a.DryRun:
-		return "Gives the record to " + letters[0].Group + " again, under its id. No other group receives it.", nil
+		return "The record will be redelivered to group " + letters[0].Group + " with its original ID. Other groups are not affected.", nil
 	}
-	return "Queued for " + letters[0].Group + " again.", nil
+	return "Queued for redelivery to " + letters[0].Group + ".", nil
 }
 
 // retryAll retries the open dead letters of a group.
 func (c *console) retryAll(ctx context.Context, sys *operation.System, a Action) (string, error) {
 	if a.Group == "" { // an empty name would select all groups
-		return "", errors.New("the action names no group")
+		return "", errors.New("a group name is required")
 	}
 	c.deadLetterMu.Lock()
 	defer c.deadLetterMu.Unlock()
@@ -170,33 +170,33 @@ func (c *console) retryAll(ctx context.Context, sys *operation.System, a Action)
 	records := formatRecordCount(int64(len(letters)))
 	switch {
 	case errors.Is(err, evtlog.ErrUnreachable) && len(letters) > 0 && !a.DryRun:
-		return "", fmt.Errorf("queued %s for %s again, but %w", records, a.Group, err)
+		return "", fmt.Errorf("queued %s for redelivery to %s, but cannot retry the rest: %w", records, a.Group, err)
 	case err != nil:
 		return "", err
 	case len(letters) == 0:
-		return "", fmt.Errorf("the group %s has no open dead letter", a.Group)
+		return "", fmt.Errorf("group %s has no dead letters to retry", a.Group)
 	case a.DryRun:
-		return "Gives " + records + " to " + a.Group + " again, the oldest first. Other groups get nothing.", nil
+		return records + " will be redelivered to group " + a.Group + ", oldest first. Other groups are not affected.", nil
 	}
-	return "Queued " + records + " for " + a.Group + " again.", nil
+	return "Queued " + records + " for redelivery to " + a.Group + ".", nil
 }
 
 // deadLetterNow dead-letters a pending record. The lock prevents a double click from creating two
 // dead letters.
 func (c *console) deadLetterNow(ctx context.Context, sys *operation.System, a Action) (string, error) {
 	if a.DryRun {
-		return "Moves the record to the dead letters, from where it can be retried.", nil
+		return "The record will become a dead letter, which you can retry later.", nil
 	}
 	c.deadLetterMu.Lock()
 	defer c.deadLetterMu.Unlock()
 	_, err := operation.DeadLetterNow{Stream: a.Stream, Group: a.Group, Record: a.Record}.Run(ctx, sys)
-	return a.Record.String() + " is a dead letter now.", err
+	return a.Record.String() + " is now a dead letter.", err
 }
 
 func formatRecordCount(n int64) string {
 	switch n {
 	case 0:
-		return "none"
+		return "no records"
 	case 1:
 		return "1 record"
 	}
@@ -205,13 +205,12 @@ func formatRecordCount(n int64) string {
 
 // describeMove tells the user how many records a move redelivers and skips.
 func describeMove(r runtime.SeekReport) string {
-	repeats, skips := "Repeats", "skips"
+	text := fmt.Sprintf("This redelivers %s and skips %s.", formatRecordCount(r.RedeliveredRecords), formatRecordCount(r.SkippedRecords))
 	if r.Done {
-		repeats, skips = "Moved. It repeats", "and skips"
+		text = "Moved. " + text
 	}
-	text := fmt.Sprintf("%s %s, %s %s.", repeats, formatRecordCount(r.RedeliveredRecords), skips, formatRecordCount(r.SkippedRecords))
 	if !r.Exact {
-		text += " There may be more: part of them was trimmed and is in no archive."
+		text += " The actual numbers may be higher, because some records were trimmed without being archived."
 	}
 	return text
 }

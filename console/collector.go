@@ -29,7 +29,7 @@ const (
 	// consumers only send a heartbeat every five seconds.
 	delayedSilenceTimeout = 10 * time.Second
 	// redisDownReason is displayed in place of a group's lag while Redis is unavailable.
-	redisDownReason = "Redis does not reply"
+	redisDownReason = "Redis is unavailable"
 )
 
 // collector polls the runtime in the background and caches the results for all viewers. A viewer is
@@ -487,7 +487,7 @@ func (c *collector) previousGroupState(k groupKey, now time.Time) (group, time.D
 func (c *collector) markLagsUnknown(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	why := "it could not be counted: " + err.Error()
+	why := "cannot measure the lag: " + err.Error()
 	if c.backends.Redis.Since != 0 {
 		why = redisDownReason
 	}

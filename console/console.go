@@ -68,10 +68,10 @@ type console struct {
 // sets Nodes without NodeStatus.
 func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 	if rt == nil {
-		return nil, errors.New("console: there is no runtime: start it first")
+		return nil, errors.New("cannot create the console: the runtime must not be nil")
 	}
 	if len(opts.Nodes) > 0 && opts.NodeStatus == nil {
-		return nil, errors.New("console: Options.Nodes needs Options.NodeStatus, which asks them")
+		return nil, errors.New("cannot create the console: Options.Nodes requires Options.NodeStatus")
 	}
 	index, err := template.ParseFS(files, "assets/index.html")
 	if err != nil {

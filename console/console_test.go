@@ -285,14 +285,14 @@ func TestDeadLetterIsListedAndRetriedOnce(t *testing.T) {
 		t.Fatalf("the dead letters are %+v", letters)
 	}
 	retry := Action{Do: Retry, Stream: "cm/feed", Group: "notify", DeadLetter: letters[0].ID, DryRun: true}
-	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "No other group") {
+	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "Other groups are not affected") {
 		t.Errorf("a dry run of a retry: %d %s", status, text)
 	}
 	retry.DryRun = false
-	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "Queued for notify") {
+	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "Queued for redelivery to notify") {
 		t.Errorf("a retry: %d %s", status, text)
 	}
-	if status, text := s.post(retry); status != http.StatusConflict || !strings.Contains(text, "is gone") {
+	if status, text := s.post(retry); status != http.StatusConflict || !strings.Contains(text, "already retried") {
 		t.Errorf("a second retry: %d %s", status, text)
 	}
 	s.readEvents("live?stream=cm/feed", "", func(name, _, data string) bool {
@@ -407,14 +407,14 @@ func TestActionsAreAuthorizedAndReportTheirResult(t *testing.T) {
 		text   string
 	}{
 		{pause, http.StatusOK, "Paused"},
-		{move, http.StatusOK, "Repeats 5 records, skips none"},
-		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "oldest"}, http.StatusOK, "Moved. It repeats 5 records"},
+		{move, http.StatusOK, "This redelivers 5 records and skips no records"},
+		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "oldest"}, http.StatusOK, "Moved. This redelivers 5 records"},
 		{Action{Do: Resume, Stream: "cm/feed", Group: "notify"}, http.StatusOK, "Resumed"},
 		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "soon"}, http.StatusConflict, "invalid position"},
 		{Action{Do: Pause, Stream: "cm/feed", Group: "unknown"}, http.StatusConflict, "unknown"},
 		{Action{Do: RetryNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},
 		{Action{Do: DeadLetterNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},
-		{Action{Do: RetryAll, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "no open dead letter"},
+		{Action{Do: RetryAll, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "no dead letters"},
 		{Action{Do: RetryAll, Stream: "cm/feed"}, http.StatusConflict, "no group"},
 		{Action{Do: "explode", Stream: "cm/feed"}, http.StatusConflict, "explode"},
 		{Action{Do: Pause, Stream: "cm/other"}, http.StatusNotFound, "cm/other"},
@@ -428,7 +428,7 @@ func TestActionsAreAuthorizedAndReportTheirResult(t *testing.T) {
 func TestReadOnlyUnlessAuthorized(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{}, acknowledge)
-	if status, text := s.post(Action{Do: Pause, Stream: "cm/feed", Group: "notify"}); status != http.StatusForbidden || !strings.Contains(text, "read only") {
+	if status, text := s.post(Action{Do: Pause, Stream: "cm/feed", Group: "notify"}); status != http.StatusForbidden || !strings.Contains(text, "read-only") {
 		t.Errorf("%d %s", status, text)
 	}
 	if _, page := s.get("", nil); strings.Contains(page, "data-change") {

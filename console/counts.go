@@ -53,6 +53,8 @@ type totals struct {
 	Archived    count    `json:"archived"`
 	Unarchived  count    `json:"live"`
 	Range       count    `json:"range"`
+	// Total counts the records in all tiers, each record once.
+	Total count `json:"total"`
 	// State is "done", "counting" if the next request continues, "limit", or "failed".
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
@@ -75,7 +77,7 @@ func parseCountQuery(query url.Values) (q countQuery, err error) {
 		n, parseErr := strconv.ParseUint(cmp.Or(query.Get(name), "0"), 10, 64)
 		valid := parseErr == nil && n <= most
 		if !valid {
-			n, err = 0, fmt.Errorf("%s is %q: give a number from 0 to %d", name, query.Get(name), most)
+			n, err = 0, fmt.Errorf("invalid %s %q: must be an integer from 0 to %d", name, query.Get(name), most)
 		}
 		return int64(n)
 	}
@@ -171,6 +173,9 @@ func (c *counter) totals(e extents, boundaries, window []evtid.ID) totals {
 		t.Archived, t.Unarchived = c.spans.sum(e.begin(), e.watermark), sum(e.watermark, e.end())
 		t.Unarchived.Exact = t.Unarchived.Exact && !e.end().Less(e.redis.Last)
 	}
+	// Without an archive, the total is exact only if no other process has archived the stream.
+	archivedKnown := t.Archived.Exact || !e.hasArchive && e.redis.Archived.IsZero()
+	t.Total = count{t.Archived.N + t.Unarchived.N, archivedKnown && t.Unarchived.Exact}
 	return t
 }
 
@@ -201,7 +206,7 @@ func millis(id evtid.ID) int64 {
 const spanRecords, maxSpans = 1000, 16_000
 
 // errLimit means that counting stopped at countQuery.limit.
-var errLimit = errors.New("the limit of the count is reached")
+var errLimit = errors.New("count limit reached")
 
 // span records that the log contains n records with after < ID <= to.
 type span struct {
@@ -350,7 +355,7 @@ const scanRecords, scanBytes = 100_000, 32 << 20
 // scanCounts is the maximum number of count queries that one request sends to the archive.
 const scanCounts = 16
 
-var errBudget = errors.New("the request has read its share of the log")
+var errBudget = errors.New("read budget of the request exhausted")
 
 // scan reads a log backward on behalf of one HTTP request, and enforces that request's read budget.
 type scan struct {

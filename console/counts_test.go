@@ -88,7 +88,7 @@ func (s site) wantCounts(after, stream string, archived, live int64) {
 	wait.For(s.t, "the counts after "+after, func() bool {
 		var got totals
 		s.get("counts?stream="+stream, &got)
-		return got.State == "done" && got.Archived.N == archived && got.Unarchived == count{live, true}
+		return got.State == "done" && got.Archived.N == archived && got.Unarchived == count{live, true} && got.Total == count{archived + live, true}
 	})
 }
 
@@ -113,7 +113,7 @@ func TestCountsFollowExpiryAndLoss(t *testing.T) {
 	s.redis.Kill()
 	var got totals
 	s.get("counts?stream=cm/feed", &got)
-	if got.Unarchived.Exact || got.Archived.N != 90 || got.State != "failed" {
+	if got.Unarchived.Exact || got.Archived.N != 90 || got.Total != (count{N: 90}) || got.State != "failed" {
 		t.Errorf("without Redis: %+v", got)
 	}
 }
@@ -126,6 +126,11 @@ func TestUnarchivedRecordsAreCountedAfterRestart(t *testing.T) {
 	must(t, errors.Join(s.feed.ArchiveAndTrim(t.Context()), s.feed.Close(t.Context())))
 	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed"})
 	s.append(23)
+	var got totals
+	s.get("counts?stream=cm/feed", &got)
+	if got.Total.Exact {
+		t.Errorf("without access to the archive, the total %+v must be a lower bound", got.Total)
+	}
 	must(t, s.feed.Close(t.Context()))
 	evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed", Archive: store, ReadOnly: true})
 	s.wantCounts("a restart", "cm/feed", 50, 23)
@@ -163,7 +168,7 @@ func TestCountsFollowTrimsWithoutArchive(t *testing.T) {
 		s.redis.Do("XTRIM", s.feed.Name().Key(), "MAXLEN", strconv.FormatInt(keep, 10))
 		var got totals
 		s.get("counts?stream=cm/plain&from=1h&to=2090-01-01T00:00:00Z", &got)
-		if got.Range != (count{keep, true}) || got.Unarchived != got.Range {
+		if got.Range != (count{keep, true}) || got.Unarchived != got.Range || got.Total != got.Range {
 			t.Errorf("with %d records: %+v", keep, got)
 		}
 	}

@@ -46,7 +46,7 @@ func TestMarkOf(t *testing.T) {
 	}{
 		{notice.Restarted{Component: "stream/cm/feed/group/notify/notify-1"}, Mark{"cm/feed", "notify-1 restarted", true}},
 		{notice.Restarted{Component: "stream/cm/feed/a/publisher"}, Mark{"cm/feed/a", "publisher restarted", true}},
-		{notice.StateChanged{Component: "redis/settings", State: notice.Failed}, Mark{"", "settings gave up", true}},
+		{notice.StateChanged{Component: "redis/settings", State: notice.Failed}, Mark{"", "settings failed", true}},
 		{notice.StateChanged{Component: "redis/settings", State: notice.Ready}, Mark{}},
 		{notice.ServerWarning{Cleared: true}, Mark{}},
 		{notice.Drained{}, Mark{}},

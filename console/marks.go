@@ -46,7 +46,7 @@ func markOf(e notice.Notice, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 		return Mark{stream, who + " restarted", true}, true
 	case notice.StateChanged:
 		stream, who := parseComponentPath(e.Component, streams)
-		return Mark{stream, who + " gave up", true}, e.State == notice.Failed
+		return Mark{stream, who + " failed", true}, e.State == notice.Failed
 	case notice.SecondWriter:
 		return Mark{e.Stream, "second writer", true}, true
 	case notice.Lost:
@@ -57,13 +57,13 @@ func markOf(e notice.Notice, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 	case notice.GroupStartedAtEnd:
 		return Mark{e.Stream, e.Group + " started at the end", false}, true
 	case notice.GroupRecreated:
-		return Mark{e.Stream, e.Group + " made again", true}, true
+		return Mark{e.Stream, e.Group + " recreated", true}, true
 	case notice.GroupRestored:
 		return Mark{e.Stream, e.Group + " restored", false}, true
 	case notice.DeadLettered:
 		return Mark{e.Stream, e.Group + ": dead letter", false}, true
 	case notice.ServerWarning:
-		return Mark{"", "warning about Redis", true}, !e.Cleared
+		return Mark{"", "Redis warning", true}, !e.Cleared
 	}
 	return Mark{}, false
 }

@@ -117,9 +117,9 @@ func whyPending(ctx context.Context, g *runtime.Group, id evtid.ID) (why string)
 		case p.ID != id:
 			return p.Retried || p.ID.Less(id)
 		case !p.FailedAt.IsZero():
-			why = fmt.Sprintf("pending, at attempt %d: %s", p.Attempts, p.LastError)
+			why = fmt.Sprintf("pending, attempt %d, last error: %s", p.Attempts, p.LastError)
 		case !p.Behind.IsZero():
-			why = fmt.Sprintf("pending; it waits for %s, which has failed", p.Behind)
+			why = fmt.Sprintf("pending, blocked by the failed record %s", p.Behind)
 		default:
 			why = "pending"
 		}

@@ -136,7 +136,7 @@ func (c *console) serveRecords(w http.ResponseWriter, r *http.Request, s *stream
 }
 
 func notOpen(stream evtlog.StreamName) error {
-	return fmt.Errorf("the program has not opened the stream %q", stream)
+	return fmt.Errorf("stream %q is not open in this process", stream)
 }
 
 // parseWindow parses the from, to and before parameters.
@@ -213,7 +213,7 @@ func (c *console) serveRecord(w http.ResponseWriter, r *http.Request, s *stream)
 		return
 	}
 	if len(found) == 0 {
-		reject(w, http.StatusNotFound, errors.Join(fmt.Errorf("the record %s of %s was not found", id, s.name), err))
+		reject(w, http.StatusNotFound, errors.Join(fmt.Errorf("record %s not found in stream %s", id, s.name), err))
 		return
 	}
 	replyJSON(w, recordDetail{
@@ -281,19 +281,19 @@ func outcome(id evtid.ID, lag runtime.Lag, letter *runtime.DeadLetter, allLetter
 	case !lag.Exact && lag.Records == 0:
 		return "unknown: " + lag.Why
 	case lag.Position.Less(id) && lag.Delay > 0:
-		return "not read yet; it is due " + lag.Delay.String() + " after its time"
+		return "not delivered yet, due " + lag.Delay.String() + " after it was appended"
 	case lag.Position.Less(id):
-		return "not read yet"
+		return "not delivered yet"
 	case lag.MissedAfter.Less(id) && !lag.MissedTo.Less(id):
-		return "may have been missed: it left Redis while only other programs used the group"
+		return "possibly missed: trimmed from Redis while only other Redis clients used the group"
 	case id == lag.Oldest:
 		return "pending"
 	case lag.Pending > 0 && lag.Oldest.Less(id):
-		return "read, and may be pending"
+		return "delivered, possibly still pending"
 	case !allLetters:
-		return "passed; unknown whether as a dead letter"
+		return "handled, skipped or dead-lettered (not all dead letters could be checked)"
 	}
-	return "handled, unless the group began or was moved after it"
+	return "handled, unless the group started or was moved past this record"
 }
 
 // A list shows at most summaryLen values of an event, from its first summaryDepth levels.

@@ -243,8 +243,8 @@ func (r browserTest) checkFaults(t *testing.T) {
 	console := r.open(t, "console/#/s/cm/feed", desktop)
 	until(t, p, `document.querySelectorAll("#faults button").length === 6`)
 	for _, fault := range []struct{ key, begins, mark, ends string }{
-		{"1", faultLines + `[0].includes("was killed")`, "mail killed", faultLines + `[0].includes("It is back")`},
-		{"2", faultLines + `[1].includes(" leads, after ")`, "election: ", faultLines + `[1].includes("has caught up")`},
+		{"1", faultLines + `[0].includes("was killed")`, "mail killed", faultLines + `[0].includes("The consumer restarted")`},
+		{"2", faultLines + `[1].includes(" became the leader after ")`, "election: ", faultLines + `[1].includes("has caught up")`},
 	} {
 		seen := marks + `.filter(m => m.includes("` + fault.mark + `")).length`
 		before, begun := eval[int](t, console, seen), latch(t, p, fault.begins)
@@ -253,7 +253,7 @@ func (r browserTest) checkFaults(t *testing.T) {
 		until(t, console, fmt.Sprintf("%s > %d", seen, before))
 		until(t, p, fault.ends)
 	}
-	redisDown := latch(t, console, `document.querySelector("#server").textContent === "Redis does not reply"`)
+	redisDown := latch(t, console, `document.querySelector("#server").textContent === "Redis is unavailable"`)
 	unknown := latch(t, console, `(all => all.length > 0 && all.every(s => s.textContent.startsWith("unknown")))([...document.querySelectorAll(".lanes .state")])`)
 	press(t, p, "3")
 	until(t, console, redisDown)
@@ -285,7 +285,7 @@ func (r browserTest) checkKeyboard(t *testing.T) {
 	until(t, p, `!location.hash.includes("from=") && `+rows+" > 0")
 	eval[bool](t, p, `(document.querySelector(".feed button").focus(), true)`)
 	press(t, p, browser.Enter)
-	until(t, p, `document.querySelector("dialog").open && document.querySelector("dialog").textContent.includes("Kept in")`)
+	until(t, p, `document.querySelector("dialog").open && document.querySelector("dialog").textContent.includes("Stored in")`)
 	press(t, p, browser.Escape)
 	until(t, p, `!document.querySelector("dialog").open`)
 }
@@ -417,10 +417,10 @@ func compareWithReplay(t *testing.T, n int) {
 	waitForText(t, p, "dialog", "maildead letter: no address.*id: 18446744073709551615")
 	click(t, p, "dialog a")
 	until(t, p, `(scrollTo(0, 1e6), `+rows+` === 101)`)
-	waitForText(t, p, title, "^101 records of m5$")
+	waitForText(t, p, title, "^101 records with key m5$")
 
 	eval[string](t, p, `location.hash = "#/s/cm/feed?find=match.n=5"`)
-	waitForText(t, p, ".progress", "back to .*not searched yet")
+	waitForText(t, p, ".progress", "back to .*not been searched yet")
 	until(t, p, `(b => b.hidden || b.click())(document.querySelector(".progress button"))`)
 	waitForText(t, p, ".progress", "Searched all %d records", all)
 	waitForText(t, p, title, "^100 records found$")
@@ -445,6 +445,10 @@ func compareWithReplay(t *testing.T, n int) {
 	waitForText(t, p, ".figures", "Dead letters0")
 	click(t, p, `[href="#/archive"]`)
 	waitForText(t, p, ".tiers", "(bytes|iB)23 records.*iB for all streams%d records", all)
+
+	// The 23 records in Redis are archived too, and the list must count them only once.
+	click(t, p, `#nav [href="#/streams"]`)
+	waitForText(t, p, ".list tbody td:last-child", "^%d$", all)
 }
 
 // pressAll presses each button of a screen, also those that appear meanwhile, and chooses each
@@ -515,12 +519,12 @@ func (r browserTest) crawl(start string, want ...string) {
 func wantNoTrouble(t *testing.T, p *browser.Page) {
 	t.Helper()
 	until(t, p, `!document.querySelector("#faults li:not(.done), #notice *")`)
-	if text := eval[string](t, p, `document.body.innerText.match(/.*(undefined|NaN|\[object|did not end as it should|Missing: ).*/)?.[0] ?? ""`); text != "" {
+	if text := eval[string](t, p, `document.body.innerText.match(/.*(undefined|NaN|\[object|Recovery failed|Missing: ).*/)?.[0] ?? ""`); text != "" {
 		t.Errorf("the page says %q", text)
 	}
 }
 
-var consoleButtons = []string{"Pause", "Resume", "confirm Move", "Zoom in", "Earlier", "Later", "Copy", "feed", "As text", "Close"}
+var consoleButtons = []string{"Pause", "Resume", "confirm Move", "Zoom in", "Earlier", "Later", "Copy", "feed", "Raw JSON", "Close"}
 
 func TestLongEveryLinkAndButtonOfTheDemo(t *testing.T) {
 	t.Parallel()
@@ -601,7 +605,7 @@ func TestPagesShowAndReleaseAStuckKey(t *testing.T) {
 	s.send("?key=order-42", "", "2")
 	s.send("?key=order-42", "", "3")
 	click(".pending button", "Retry now")
-	until(t, p, `(c => c.length === 5 && c[1].includes("2 records of its key wait behind it") && c[2] === "2" && c[3].startsWith("in "))(`+cells("pending")+`)`)
+	until(t, p, `(c => c.length === 5 && c[1].includes("blocking 2 later records with the same key") && c[2] === "2" && c[3].startsWith("in "))(`+cells("pending")+`)`)
 	onPhone := r.open(t, "console/#/g/shop/orders/mail", phone)
 	until(t, onPhone, cells("pending")+".length > 0")
 	wantAccessible(t, onPhone, "a stuck group")

@@ -37,14 +37,14 @@ function notices() {
   };
   $("#main").classList.toggle("old", Boolean(lost));
   if (lost && reason) {
-    say("warn", "Not live", h("b", {}, "This page cannot be shown: "), reason);
+    say("warn", "Disconnected", h("b", {}, "This page cannot be shown: "), reason);
   } else if (lost) {
-    say("warn", "Not live", h("b", {}, "This page has lost its connection to the program. "), `It shows what was known at ${clock(lost)} and tries again every few seconds.`);
+    say("warn", "Disconnected", h("b", {}, "The connection to the server was lost. "), `This page shows data from ${clock(lost)} and tries to reconnect every few seconds.`);
   } else if (redis.since) {
-    say("bad", "Redis does not reply", h("b", {}, `Redis has not replied for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read; the newest are only in Redis.",
+    say("bad", "Redis is unavailable", h("b", {}, `Redis has not responded for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read, but newer records are stored only in Redis.",
       h("div.muted.small.mono", {}, redis.error));
   } else if (archive.since && Date.now() - archive.since > 3000) { // ignore a single slow reply
-    say("warn", "The archive does not reply", h("b", {}, `The archive has not replied for ${ago(archive.since)}. `), "Appends still work. Redis keeps every record until the archive has it.",
+    say("warn", "The archive is unavailable", h("b", {}, `The archive has not responded for ${ago(archive.since)}. `), "New records stay in Redis until the archive recovers. Requests that need the archive, such as appends with Commit durability, wait or fail.",
       h("div.muted.small.mono", {}, archive.error));
   } else say("", "Connected");
 }

@@ -12,15 +12,15 @@ export function headline({ type, summary: pairs }) {
 
 export async function detail(stream, r) {
   const box = $("#detail"), pair = (name, value) => [h("dt", {}, name), h("dd", {}, value)];
-  const facts = h("dl", {}, pair("Id", r.id), pair("Appended", `${day(r.at)} ${clock(r.at, 3)}`), pair("Writer", `number ${r.writer}`)), rest = h("div");
+  const facts = h("dl", {}, pair("ID", r.id), pair("Appended", `${day(r.at)} ${clock(r.at, 3)}`), pair("Writer number", r.writer)), rest = h("div");
   box.replaceChildren(h("div.head", {}, h("h1", { id: "detail-title" }, headline(r)[0] || r.id), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close")), facts, rest);
   box.showModal();
   try {
     const { kept, key, groups, json } = await ask(`record?${new URLSearchParams({ stream, id: r.id })}`);
-    facts.append(...pair("Kept in", kept));
-    if (key) facts.append(...pair("Key", h("a", { href: streamLink(stream, { key }), title: "The history of this key", onclick: () => box.close() }, key)));
-    if (groups) rest.append(h("h2", {}, "Groups"), h("dl", {}, groups.map(([g, did]) => pair(g, h(/^(dead|pending[,;])/.test(did) ? "span.state.warn" : "span", {}, did)))));
-    rest.append(h("h2", {}, "Record"), h("div.json", {}, branch(parse(json), 0)), h("details.raw", {}, h("summary", {}, "As text"), h("pre", {}, json)));
+    facts.append(...pair("Stored in", kept));
+    if (key) facts.append(...pair("Key", h("a", { href: streamLink(stream, { key }), title: "Show all records with this key", onclick: () => box.close() }, key)));
+    if (groups) rest.append(h("h2", {}, "Consumer groups"), h("dl", {}, groups.map(([g, did]) => pair(g, h(/^(dead|pending,)/.test(did) ? "span.state.warn" : "span", {}, did)))));
+    rest.append(h("h2", {}, "Record"), h("div.json", {}, branch(parse(json), 0)), h("details.raw", {}, h("summary", {}, "Raw JSON"), h("pre", {}, json)));
   } catch (e) {
     rest.append(h("p.muted", {}, e.message));
   }
@@ -48,7 +48,7 @@ function parse(json) {
 function branch({ name, text, children }, depth) {
   const label = name && h("span.muted", {}, `${name.slice(1, -1)}: `), array = text === "[";
   if (!children?.length) return h("div", {}, label, h(text[0] === '"' ? "span" : "b", {}, !children ? text : array ? "[]" : "{}"));
-  const el = h("details", { open: depth < 4 && children.length <= 24 }, h("summary", {}, label, h("span.muted", {}, array ? `[${plural(children.length, "item")}]` : `{${plural(children.length, "member")}}`)));
+  const el = h("details", { open: depth < 4 && children.length <= 24 }, h("summary", {}, label, h("span.muted", {}, array ? `[${plural(children.length, "item")}]` : `{${plural(children.length, "property", "properties")}}`)));
   el.ontoggle = () => { if (el.open && el.children.length === 1) for (const child of children) el.append(branch(child, depth + 1)); };
   el.ontoggle();
   return el;

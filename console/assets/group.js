@@ -8,11 +8,11 @@ import { table } from "./table.js";
 
 export function groupScreen(parts) {
   const group = parts.at(-1), key = parts.slice(0, -1).join("/");
-  const log = new Log(key), timeline = new Timeline({ stream: key, only: group }), figures = figureList(["Behind", "Pending", "Delivered", "Retries", "Dead letters"]);
+  const log = new Log(key), timeline = new Timeline({ stream: key, only: group }), figures = figureList(["Lag", "Pending", "Delivered", "Retries", "Dead letters"]);
   const members = h("tbody"), letters = deadLetters(key, group);
   const pause = h("button", { type: "button", value: "pause", onclick: () => act({ do: pause.value, stream: key, group }).then(() => { said.hidden = true; }, fail) }, "Pause"), move = movePanel(key, group);
   const said = h("p.banner.bad", { role: "alert", hidden: true }), fail = e => { put(said, e.message); said.hidden = false; };
-  const absent = h("p.banner", { hidden: true }, `${key} has no group ${group}.`);
+  const absent = h("p.banner", { hidden: true }, `Group ${group} was not found in stream ${key}.`);
   const buttons = mayChange ? [pause, h("button", { type: "button", "aria-expanded": "false", onclick() { move.hidden = !move.hidden; this.setAttribute("aria-expanded", !move.hidden); $("input", move).focus(); $("input", move).oninput(); } }, "Move…")] : [];
   return {
     title: group, stream: key,
@@ -21,7 +21,7 @@ export function groupScreen(parts) {
       absent, said, move,
       h("section.panel.card", {}, figures.el),
       pendingList(key, group), letters.el,
-      h("section.panel.members", {}, h("div.head", {}, h("h2", {}, "Members")), table(["Name", "State", "#Pending", "#Last reply"], members)),
+      h("section.panel.members", {}, h("div.head", {}, h("h2", {}, "Consumers")), table(["Name", "State", "#Pending", "#Last seen"], members)),
     ],
     on: { frame(f) {
       log.take(f);
@@ -30,15 +30,15 @@ export function groupScreen(parts) {
       absent.hidden = !frame.groups || Boolean(g);
       if (!g) return;
       pause.value = g.paused ? "resume" : "pause"; put(pause, g.paused ? "Resume" : "Pause");
-      const elsewhere = g.retries < 0 ? "its members run elsewhere" : "";
-      const notDue = g.delay ? `; ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} wait for the delay of ${span(g.delay)}` : "";
+      const elsewhere = g.retries < 0 ? "consumers run in another process" : "";
+      const notDue = g.delay ? `; ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} not due yet (delay: ${span(g.delay)})` : "";
       figures.show([
-        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", (g.why ?? (g.lag ? `oldest ${span(g.behind)}` : "up to date")) + notDue],
-        [g.known ? num(g.pending) : "unknown", "delivered, not finished"], [g.rate < 0 ? "unknown" : `${num(g.rate)}/s`, elsewhere || "lately, in this process"],
-        [elsewhere ? "unknown" : num(g.retries), elsewhere || "in this process"], [counted({ n: g.dead, exact: g.deadExact && g.known }), "not retried or dropped"],
+        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", (g.why ?? (g.lag ? `${span(g.behind)} behind` : "up to date")) + notDue],
+        [g.known ? num(g.pending) : "unknown", "delivered but not acknowledged"], [g.rate < 0 ? "unknown" : `${num(g.rate)}/s`, elsewhere || "recent rate in this process"],
+        [elsewhere ? "unknown" : num(g.retries), elsewhere || "in this process"], [counted({ n: g.dead, exact: g.deadExact && g.known }), "waiting to be retried or dropped"],
       ]);
       const level = { paused: "warn", silent: "bad" };
-      const rows = g.members.map(m => [m.name, m.state === "silent" ? "no reply" : m.state, m.pending < 0 ? "unknown" : num(m.pending), m.reply < 0 ? "unknown" : span(m.reply), level[m.state] ?? ""]);
+      const rows = g.members.map(m => [m.name, m.state === "silent" ? "not responding" : m.state, m.pending < 0 ? "unknown" : num(m.pending), m.reply < 0 ? "unknown" : span(m.reply), level[m.state] ?? ""]);
       while (members.children.length > rows.length) members.lastChild.remove();
       rows.forEach(([name, state, pending, reply, level], i) => {
         const tr = members.children[i] ?? members.appendChild(h("tr", {}, h("td"), h("td", {}, h("span.state")), h("td.n"), h("td.n")));
@@ -61,7 +61,7 @@ function movePanel(stream, group) {
     const text = await act({ do: "move", stream, group, to: to.value, dry_run }).then(text => { if (mine === asked) go.disabled = !dry_run; return text; }, e => e.message);
     if (mine === asked) put(says, text);
   }
-  return h("section.panel.card", { hidden: true }, h("div.row", {}, h("label", {}, "Move the group to ", to), says, go));
+  return h("section.panel.card", { hidden: true }, h("div.row", {}, h("label", {}, "Move the group's position to ", to), says, go));
 }
 
 function figureList(names) {
@@ -74,7 +74,7 @@ function figureList(names) {
 
 // deadLetters lists a group's dead letters, and reloads the list when they change.
 function deadLetters(stream, group) {
-  const none = h("p.note.muted", {}, "A record that fails too often comes here with its reason."), body = h("tbody"), list = table(["Key", "Reason", "#Attempts", "~When", ...mayChange ? ["#"] : []], body);
+  const none = h("p.note.muted", {}, "Records that a handler rejects, or that run out of delivery attempts, appear here."), body = h("tbody"), list = table(["Key", "Reason", "#Attempts", "~Time", ...mayChange ? ["#"] : []], body);
   const all = h("button", { type: "button", hidden: true, onclick: () => confirmIn(question, "Retry all", { do: "retry-all", stream, group }, () => question.replaceChildren()) }, "Retry all"), question = h("div.note");
   const el = h("section.panel.letters", {}, h("div.head", {}, h("h2", {}, "Dead letters"), h("span.grow"), all), question, none, list);
   let known = "";

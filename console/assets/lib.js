@@ -49,7 +49,7 @@ export function bytes(n) {
 const path = stream => stream.split("/").map(encodeURIComponent).join("/");
 export const streamLink = (stream, query) => `#/s/${path(stream)}?${new URLSearchParams(query)}`.replace(/\?$/, "");
 // keyLink links to the history of a key, unless the server truncated the key.
-export const keyLink = (stream, key) => !key ? h("span.muted", {}, "no key") : key.endsWith("…") ? key : h("a", { href: streamLink(stream, { key }), title: "The history of this key" }, key);
+export const keyLink = (stream, key) => !key ? h("span.muted", {}, "no key") : key.endsWith("…") ? key : h("a", { href: streamLink(stream, { key }), title: "Show all records with this key" }, key);
 export const groupLink = (stream, group) => `#/g/${path(stream)}/${encodeURIComponent(group)}`;
 
 // renew replaces the children of el, but reuses elements with unchanged attributes so that a link

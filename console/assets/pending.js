@@ -6,8 +6,8 @@ import { table } from "./table.js";
 const ACTIONS = { "Retry now": "retry-now", "Dead-letter now": "dead-letter-now" };
 
 export function pendingList(stream, group) {
-  const body = h("tbody"), list = table(["Key", "Last error", "#Attempts", "~Next try", ...mayChange ? ["#"] : []], body);
-  const note = h("p.note.muted", {}, "Reading…"), said = h("span.muted", { role: "status" });
+  const body = h("tbody"), list = table(["Key", "Last error", "#Attempts", "~Next attempt", ...mayChange ? ["#"] : []], body);
+  const note = h("p.note.muted", {}, "Loading…"), said = h("span.muted", { role: "status" });
   const el = h("section.panel.pending", {}, h("div.head", {}, h("h2", {}, "Pending records"), h("span.grow"), said), list, note);
   const refresh = poll(el, "pending", () => ({ stream, group }), show);
   let before = new Set();
@@ -47,9 +47,9 @@ export function pendingList(stream, group) {
 
 function fill(tr, r) {
   const [, reason, attempts, next] = tr.children;
-  put(reason.firstChild, r.failed ? r.error : "None so far. It is running, or waits for a member.");
+  put(reason.firstChild, r.failed ? r.error : "No error. The record is being handled or is waiting for a consumer.");
   reason.firstChild.className = r.failed ? "" : "muted";
-  put(reason.lastChild.lastChild, r.behind ? ` · ${plural(r.behind, "record")} of its key ${r.behind === 1 ? "waits" : "wait"} behind it` : "");
+  put(reason.lastChild.lastChild, r.behind ? ` · blocking ${plural(r.behind, "later record")} with the same key` : "");
   put(attempts, num(r.attempts));
   put(next, !r.failed ? "" : r.wait ? `in ${span(r.wait)}` : "due");
   return tr;
@@ -57,9 +57,9 @@ function fill(tr, r) {
 
 // noteOf describes what the list omits. It claims "none" only if all pending records were read.
 function noteOf(reply, rows) {
-  if (!reply) return "The pending records are unknown: they could not be read.";
+  if (!reply) return "Cannot load the pending records.";
   const shown = rows.filter(r => r.failed).length;
-  if (!reply.all) return `Only the oldest ${plural(reply.read, "pending record")} were read. Of those, ${num(reply.failed)} have failed.`;
-  if (shown < reply.failed) return `These are the oldest ${num(shown)} of ${plural(reply.failed, "failed record")}.`;
-  return rows.length ? "" : "No pending record has an error.";
+  if (!reply.all) return `Only the oldest ${plural(reply.read, "pending record")} were checked. Of those, ${num(reply.failed)} have failed.`;
+  if (shown < reply.failed) return `Showing the oldest ${num(shown)} of ${plural(reply.failed, "failed record")}.`;
+  return rows.length ? "" : "No pending records have failed.";
 }

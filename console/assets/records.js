@@ -11,7 +11,7 @@ export function recordList(log, query, onfilter) {
   let result = null; // the stored records that were loaded; null while the list is live
   const field = (name, placeholder, label, size) => h("input", { type: "search", name, placeholder, size, value: query.get(name) ?? "", "aria-label": label,
     oninput() { clearTimeout(typing); typing = setTimeout(() => el.isConnected && restart(), 200); } });
-  const search = field("find", "customer.tier=gold", "Search records", 22), key = field("key", "Key", "History of a key", 14);
+  const search = field("find", "customer.tier=gold", "Search records", 22), key = field("key", "Key", "Filter by key", 14);
   const title = h("span", { role: "status" }), list = h("ol.feed"), command = h("code"), progress = h("p.grow", { role: "status" });
   const hold = h("button", { type: "button", "aria-keyshortcuts": "Space", onclick() { paused = !paused; put(hold, paused ? "Resume" : "Pause"); restart(); } }, "Pause");
   const more = h("button", { type: "button", hidden: true, onclick: load }), end = h("div.progress", {}, progress, more);
@@ -48,13 +48,13 @@ export function recordList(log, query, onfilter) {
 
   function draw() {
     const { from, to, key, find } = result?.filter ?? {};
-    put(title, from || key || find ? titleOf(result, counts) : paused ? "Paused" : log.every > 1 ? `Live, 1 in ${num(log.every)} shown` : "Live");
+    put(title, from || key || find ? titleOf(result, counts) : paused ? "Paused" : log.every > 1 ? `Live, showing 1 in ${num(log.every)} records` : "Live");
     hold.hidden = Boolean(from || key || find);
     put(command, `evtlog replay ${quote(log.name)}${key ? ` --key ${quote(key)}` : ""}${from ? ` --from ${from} --to ${to}` : ""}${serverFlag()}`);
     put(progress, result ? [progressOf(result), ...result.gaps].join(" ") : log.newest.length ? "" : nothingYet(log.name, counts));
     end.hidden = !progress.textContent;
     more.hidden = !result || result.done;
-    put(more, result?.error ? "Try again" : find ? "Search on" : "Show more");
+    put(more, result?.error ? "Try again" : find ? "Search older records" : "Show more");
     // Reuse the elements of existing rows, so that only new rows need a layout.
     const old = new Map([...list.children].map(li => [li.key, li]));
     const now = (result?.rows ?? log.newest).map(r => old.get(r.id) ?? Object.assign(row(log.name, r), { key: r.id })), stay = new Set(now);
@@ -87,17 +87,17 @@ const quote = word => /^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'",
 
 function titleOf({ filter: { from, to, key, find }, rows, done }, counts) {
   const whole = !key && !find && counts?.from === from && counts.to === to, c = whole ? counts.range : { n: rows.length, exact: done };
-  return (c.exact ? plural(c.n, "record") : c.n ? `${counted(c)} records` : "Records") + (key ? ` of ${key}` : "") + (find ? " found" : "")
+  return (c.exact ? plural(c.n, "record") : c.n ? `${counted(c)} records` : "Records") + (key ? ` with key ${key}` : "") + (find ? " found" : "")
     + (from ? `, ${moment(Date.parse(from))} to ${moment(Date.parse(to))}` : "");
 }
 
 // progressOf describes how far the log was read. It claims "none" only if the read reached the end.
 function progressOf({ filter, rows, read, reached, done, loading, error }) {
   if (error) return error;
-  if (!read) return done ? "No records." : "Reading…";
-  if (!filter.find) return done ? "" : `${num(rows.length)} shown, back to ${moment(reached)}.`;
-  if (done) return `Searched all ${plural(read, "record")}.${rows.length ? "" : " None matches."}`;
-  return `Searched ${plural(read, "record")}, back to ${moment(reached)}. ${loading ? "Searching…" : "Older ones are not searched yet."}`;
+  if (!read) return done ? "No records." : "Loading…";
+  if (!filter.find) return done ? "" : `Showing ${plural(rows.length, "record")}, back to ${moment(reached)}.`;
+  if (done) return `Searched all ${plural(read, "record")}.${rows.length ? "" : " No matches."}`;
+  return `Searched ${plural(read, "record")}, back to ${moment(reached)}. ${loading ? "Searching…" : "Older records have not been searched yet."}`;
 }
 
 // serverFlag returns the --server flag with the URL that this browser uses, which is correct behind
@@ -107,7 +107,7 @@ function serverFlag() {
   return url ? ` --server ${quote(url.origin + url.pathname.replace(/\/$/, ""))}` : "";
 }
 
-const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `No records. Append one: echo '{"event":"hello"}' | evtlog append ${quote(stream)}${serverFlag()}` : "Reading…";
+const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `This stream is empty. To append a record, run: echo '{"event":"hello"}' | evtlog append ${quote(stream)}${serverFlag()}` : "Loading…";
 
 function row(stream, r) {
   const t = moment(r.at, 3), [type, rest] = headline(r);

@@ -31,11 +31,11 @@ function axisControls(timeline) {
   const button = (text, onclick, label) => h("button", { type: "button", onclick, "aria-label": label }, text);
   const showUntil = end => end >= timeline.frame.now + timeline.span ? timeline.select(null) : timeline.show(end - timeline.span, end - 1);
   const other = h("option", { hidden: true });
-  const spans = h("select", { "aria-label": "Length of the axis", onchange() {
+  const spans = h("select", { "aria-label": "Time span", onchange() {
     timeline.span = +this.value;
     if (timeline.picked) showUntil(Math.min(timeline.end, timeline.frame.now)); else timeline.select(null);
   } }, Object.entries(SPANS).map(([text, value]) => h("option", { value }, text)), other);
-  const date = h("input", { type: "date", min: "2024-01-01", max: "2093-01-01", "aria-label": "Go to a day", onchange() {
+  const date = h("input", { type: "date", min: "2024-01-01", max: "2093-01-01", "aria-label": "Go to date", onchange() {
     if (this.value && this.validity.valid) timeline.show(Date.parse(`${this.value}T00:00`), Date.parse(`${this.value}T23:59:59.999`));
   } });
   const range = button("Select a range", () => {

@@ -7,7 +7,7 @@ export const TIERS = ["Redis", "Archive", "Bucket"];
 // tierCells returns the content of one cell for each of TIERS. The stream screen omits the counts,
 // because its timeline shows more recent counts.
 export function tierCells({ redis, archive, bucket, gaps = [] }, withCounts) {
-  const cell = (t, unit, size, ...notes) => !t ? [h("span.muted", {}, "none")] : [
+  const cell = (t, unit, size, ...notes) => !t ? [h("span.muted", {}, "not configured")] : [
     h("b", {}, t.bytes >= 0 ? size(bytes(t.bytes)) : t.count ? "size unknown" : "empty"),
     [t.error, withCounts && (t.count < 0 ? "count unknown" : (t.over ? "≤ " : "") + plural(t.count, unit)), t.count && t.to && `${t.from ? moment(t.from) : "up"} to ${moment(t.to)}`, ...notes].filter(Boolean).map(note => h("small", {}, note)),
   ];
@@ -19,7 +19,7 @@ export function tierCells({ redis, archive, bucket, gaps = [] }, withCounts) {
 }
 
 export function tierPanel(stream) {
-  const el = h("dl.panel.card.tiers", { "aria-label": "Tiers" });
+  const el = h("dl.panel.card.tiers", { "aria-label": "Storage tiers" });
   const show = cells => renew(el, TIERS.map((name, i) => h("div", {}, h("dt", {}, name), h("dd", {}, cells?.[i] ?? "unknown"))));
   show();
   poll(el, "tiers", () => ({ stream }), reply => show(reply?.streams[0] && tierCells(reply.streams[0])));

@@ -25,17 +25,17 @@ export class Timeline {
     this.top = 1;
     this.canvas = h("canvas", { "aria-hidden": "true" });
     this.summary = h("p.sr");
-    this.marks = h("ol.marks", { "aria-label": "What happened" });
+    this.marks = h("ol.marks", { "aria-label": "Recent notices" });
     this.archived = h("span.zone.archived");
     this.alone = h("span.zone.alone");
     this.progress = h("span.grow");
-    this.countOn = h("button", { type: "button", hidden: true, onclick: () => { this.more++; this.recount(); } }, "Count on");
+    this.countOn = h("button", { type: "button", hidden: true, onclick: () => { this.more++; this.recount(); } }, "Count older records");
     this.edge = h("div.edge", {}, h("span", {}, "archived up to here"));
     this.redis = h("div.redis", {}, h("span"));
     this.range = h("div.range", { hidden: true }, this.handle("from"), this.handle("to"));
     this.plot = h("div.plot", {}, this.canvas, this.edge, this.range);
-    this.lanes = h("ol.lanes", { "aria-label": "Groups" });
-    this.el = h("div.timeline", { hidden: true, role: "group", "aria-label": "Time axis of the log" },
+    this.lanes = h("ol.lanes", { "aria-label": "Consumer groups" });
+    this.el = h("div.timeline", { hidden: true, role: "group", "aria-label": "Stream timeline" },
       this.summary, this.marks, h("div.zones", {}, this.archived, this.alone), this.plot, this.redis, h("p.counting", {}, this.progress, this.countOn), this.lanes);
     if (this.onselect) this.drag();
     new ResizeObserver(() => { this.width = Math.max(0, this.canvas.clientWidth - RIGHT); }).observe(this.plot);
@@ -103,10 +103,10 @@ export class Timeline {
     const edge = f.archive && counts?.edgeAt ? clamp(this.ease("edgeAt", edgeAt)) : 0;
     this.bars(counts?.step === this.step(5) ? counts : null, begin, edge);
 
-    put(this.archived, f.archive ? `Archived ${counted(counts?.archived)}` : "This program has no archive of the stream");
+    put(this.archived, f.archive ? `Archived ${counted(counts?.archived)}` : "No archive is configured in this process");
     this.archived.classList.toggle("none", !f.archive);
     put(this.alone, `${f.archive ? "Only in" : "In"} Redis ${counted(counts?.live)}`);
-    put(this.progress, { counting: "Counting, newest first…", limit: "Older records are not counted yet.", failed: `Not all is counted: ${counts?.error}` }[counts?.state] ?? "");
+    put(this.progress, { counting: "Counting, newest first…", limit: "Older records have not been counted yet.", failed: `The count is incomplete: ${counts?.error}` }[counts?.state] ?? "");
     this.progress.parentNode.hidden = !this.progress.textContent;
     this.countOn.hidden = counts?.state !== "limit";
     const past = this.picked && this.end < f.now;
@@ -116,7 +116,7 @@ export class Timeline {
     this.edge.classList.toggle("right", edge < this.width / 2);
     const from = clamp(this.ease("redisFrom", f.redis.from));
     this.redis.style.setProperty("--from", `${from}px`);
-    put(this.redis.firstChild, `Redis keeps ${num(f.redis.count)}`);
+    put(this.redis.firstChild, `${plural(f.redis.count, "record")} in Redis`);
     this.redis.classList.toggle("away", Boolean(f.redis.count < 0 || past && f.redis.from > this.end));
     this.redis.classList.toggle("right", from > this.width * .6);
 
@@ -236,7 +236,7 @@ export class Timeline {
     });
     if (rest) {
       const others = f.groups.filter(g => !groups.includes(g)), late = others.filter(g => trouble(g)).length;
-      put(this.lanes.lastChild.firstChild, `${num(rest)} more groups, ${late ? `${late} of them in trouble` : "none in trouble"}. Show all`);
+      put(this.lanes.lastChild.firstChild, `${num(rest)} more groups, ${late ? `${late} needing attention` : "all healthy"}. Show all`);
     }
   }
 
@@ -311,7 +311,7 @@ export function says(g) {
   const late = g.behind > 2e3 || g.lag && (g.down || g.paused || g.why) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${g.oldest ? (g.why ? "≥ " : "") + span(g.behind) : "age unknown"}` : "up to date";
   const dead = g.dead ? `, ${g.deadExact ? "" : "≥ "}${plural(g.dead, "dead letter")}` : "";
   const missed = g.missed ? ", has missed records" : "";
-  const notDue = g.delay ? `, ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} not due` : "";
-  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${notDue}${dead}${missed}`];
+  const notDue = g.delay ? `, ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} not due yet` : "";
+  if (g.down) return ["bad", `${g.members.length ? "not responding" : "no active consumer"}, ${late}${notDue}${dead}${missed}`];
   return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + notDue + dead + missed];
 }

@@ -81,7 +81,7 @@ func (c *cluster) addresses() (all []string) {
 // awaitVoters waits until all three have a vote: only then does an acknowledged append
 // survive the loss of any of them.
 func (c *cluster) awaitVoters(ctx context.Context) error {
-	return waitUntil(ctx, "each archive node has a vote", func() bool {
+	return waitUntil(ctx, "every archive node is a voter", func() bool {
 		status, err := c.Status(ctx, c.nodes[0].address)
 		voters := 0
 		for _, s := range status.Servers {
@@ -153,7 +153,7 @@ func waitUntil(ctx context.Context, what string, holds func() bool) error {
 	for !holds() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the demonstration waited until %s: %w", what, ctx.Err())
+			return fmt.Errorf("gave up waiting until %s: %w", what, ctx.Err())
 		case <-time.After(pollInterval):
 		}
 	}

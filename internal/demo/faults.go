@@ -40,12 +40,12 @@ type faults struct {
 
 func (d *demo) newFaults() *faults {
 	return &faults{list: []fault{
-		{Name: "Kill a consumer", Line: "SIGKILL, in the middle of its work", run: d.killConsumer},
-		{Name: "Kill the archive's leader", Line: "SIGKILL, one node of three", run: d.killLeader},
-		{Name: "Cut Redis for 3 s", Line: "Every connection of the bots drops", run: d.disconnectRedis},
-		{Name: "Start a second writer", Line: "Another process appends to the same stream", run: d.secondWriter},
-		{Name: "Pause a group until it lags", Line: "Until Redis has trimmed records that it has not read", run: d.pauseGroup},
-		{Name: "Wipe Redis", Line: "Every record and group is deleted, once the archive has caught up", run: d.wipeRedis, exclusive: true},
+		{Name: "Kill a consumer", Line: "Sends SIGKILL to the mail consumer while it is handling records.", run: d.killConsumer},
+		{Name: "Kill the archive's leader", Line: "Sends SIGKILL to the Raft leader of the three archive nodes.", run: d.killLeader},
+		{Name: "Disconnect Redis for 3 s", Line: "Drops the players' connections to Redis, as in a network outage.", run: d.disconnectRedis},
+		{Name: "Start a second writer", Line: "Starts another process that appends to the same stream.", run: d.secondWriter},
+		{Name: "Pause a group until it lags", Line: "Pauses the audit group until its unread records are trimmed from Redis.", run: d.pauseGroup},
+		{Name: "Wipe Redis", Line: "Waits for the archive, then deletes the demo's records and groups from Redis.", run: d.wipeRedis, exclusive: true},
 	}}
 }
 
@@ -68,7 +68,7 @@ func (f *faults) start(ctx context.Context, n int) {
 		defer cancel()
 		line, err := f.list[n].run(ctx, func(format string, args ...any) { f.setStatus(n, "on", fmt.Sprintf(format, args...)) })
 		if err != nil {
-			line = "This did not end as it should: " + err.Error()
+			line = "Recovery failed: " + err.Error()
 		}
 		f.setStatus(n, "done", line)
 	})
@@ -94,7 +94,7 @@ func (d *demo) killConsumer(ctx context.Context, say func(string, ...any)) (stri
 	if lag, err := d.feed.Group(mailGroup).Lag(ctx); err == nil {
 		pending = lag.Pending
 	}
-	say("mail was killed while it worked on %s. Redis still lists them as pending.", records(pending))
+	say("The mail consumer was killed with %s unacknowledged. Redis keeps unacknowledged records pending.", records(pending))
 	d.pauseForReader(3500 * time.Millisecond)
 	select {
 	case <-d.mail.drained: // discard the value from an earlier start
@@ -105,7 +105,7 @@ func (d *demo) killConsumer(ctx context.Context, say func(string, ...any)) (stri
 	}
 	select {
 	case n := <-d.mail.drained:
-		return fmt.Sprintf("It is back and was given the %d again, with the same ids, so a handler can skip what it had done.", n), nil
+		return fmt.Sprintf("The consumer restarted and received %s again. IDs do not change, so a handler can skip duplicates.", records(int64(n))), nil
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
@@ -123,8 +123,8 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 	began := time.Now()
 	old.Kill()
 	d.mark(old.id+" killed", true)
-	say("The other two nodes have every archived record. Redis keeps the newer ones until a new leader takes them.")
-	err = waitUntil(ctx, "another node leads", func() bool {
+	say("The leader is down. New records stay in Redis while the other two nodes elect a new leader.")
+	err = waitUntil(ctx, "a new leader is elected", func() bool {
 		next = d.store.leader(ctx)
 		return next != nil && next != old
 	})
@@ -132,7 +132,7 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 		return "", err
 	}
 	took := time.Since(began).Seconds()
-	say("%s leads, after %.1f s. The records that waited in Redis are being archived.", next.id, took)
+	say("%s became the leader after %.1f s and is archiving the backlog from Redis.", next.id, took)
 	d.pauseForReader(2 * time.Second)
 	if err := old.start(); err != nil {
 		return "", err
@@ -142,18 +142,18 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 		ours, ourErr := d.store.Status(ctx, old.address)
 		return err == nil && ourErr == nil && ours.Applied >= theirs.Applied
 	})
-	return fmt.Sprintf("%s took over after %.1f s. %s is back and has caught up.", next.id, took, old.id), err
+	return fmt.Sprintf("%s took over after %.1f s. %s restarted and has caught up.", next.id, took, old.id), err
 }
 
 func (d *demo) disconnectRedis(ctx context.Context, say func(string, ...any)) (string, error) {
 	const outage = 3 * time.Second
 	d.gate.disconnect(outage)
-	d.mark("Redis cut", true)
-	say("Appends wait. An append gets its receipt only when Redis has written the record.")
+	d.mark("Redis disconnected", true)
+	say("Appends are waiting, because a record is acknowledged only after Redis has stored it.")
 	before := d.checker.totals().Appended
 	d.pauseForReader(outage)
 	err := d.awaitBots(ctx, "appends continue", func() bool { return d.checker.totals().Appended > before+10 })
-	return "Redis is back, and the appends that waited are written, each once: a retry sends the same id.", err
+	return "Redis is back. Each waiting append was stored exactly once, because a retry reuses the record's ID.", err
 }
 
 func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (string, error) {
@@ -168,10 +168,10 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 		return "", err
 	}
 	d.mark("second writer", false)
-	say("Redis accepts only ids above the newest one. If the two writers collide, one of them takes a new id.")
+	say("Two processes are appending. IDs must increase, so a writer that loses a race retries with a new ID.")
 	d.pauseForReader(4 * time.Second)
 	err = p.Stop()
-	return fmt.Sprintf("It appended %s between those of the first. All have one order, and none was overwritten.", records(int64(n))), err
+	return fmt.Sprintf("The second writer appended %s. Both writers' records form one sequence, and none was overwritten.", records(int64(n))), err
 }
 
 func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string, error) {
@@ -181,7 +181,7 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	}
 	defer func() { _ = audit.Resume(context.WithoutCancel(ctx)) }()
 	d.mark("audit paused", false)
-	say("audit stands still while the log grows. The line behind its marker is its lag.")
+	say("The audit group is paused while the stream grows. Its line on the timeline shows its lag.")
 	var missed int
 	isLagging := func() bool {
 		missed = d.trimmedFor(ctx, auditGroup)
@@ -190,18 +190,18 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	if err := d.awaitBots(ctx, "audit is lagging", isLagging); err != nil {
 		return "", err
 	}
-	say("Redis has trimmed %s that audit has not read. The archive has them.", records(int64(missed)))
+	say("evtlog has trimmed %s from Redis that the audit group has not read. They remain in the archive.", records(int64(missed)))
 	d.pauseForReader(3 * time.Second)
 	missed = d.trimmedFor(ctx, auditGroup)
-	if err := retry(ctx, "audit runs", audit.Resume); err != nil {
+	if err := retry(ctx, "audit is resumed", audit.Resume); err != nil {
 		return "", err
 	}
-	say("audit runs again. It reads the trimmed records from the archive.")
+	say("The audit group has resumed and is reading the trimmed records from the archive.")
 	err := waitUntil(ctx, "audit has caught up", func() bool {
 		lag, err := d.feed.Group(auditGroup).Lag(ctx)
 		return err == nil && lag.Exact && lag.Behind < time.Second
 	})
-	return fmt.Sprintf("audit read %s from the archive, then the rest from Redis. It skipped none.", records(int64(missed))), err
+	return fmt.Sprintf("The audit group read %s from the archive and the rest from Redis, without skipping any.", records(int64(missed))), err
 }
 
 // trimmedFor counts the records that were trimmed before a group had read them.
@@ -276,11 +276,11 @@ func (d *demo) awaitBots(ctx context.Context, what string, holds func() bool) er
 // wipeRedis deletes the demo's streams and groups from Redis, and reads the records back from the
 // archive. It first waits for the archive, because unarchived records would be lost.
 func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string, error) {
-	say("Appends wait until the archive has the newest records. Without that, about a second of them would be lost.")
+	say("Appends are paused until every record is archived. Otherwise the wipe would lose about one second of records.")
 	n := int64(0)
 	err := d.holdAppends(func() error {
 		for _, s := range d.rt.Streams() {
-			if err := retry(ctx, "all is archived", s.ArchiveAndTrim); err != nil {
+			if err := retry(ctx, "every record is archived", s.ArchiveAndTrim); err != nil {
 				return err
 			}
 		}
@@ -295,9 +295,9 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 			n++
 		}
 		if receipts := int64(d.checker.totals().Appended); n < receipts {
-			return fmt.Errorf("a replay returns %d of %s", n, records(receipts))
+			return fmt.Errorf("the replay returned only %d of %s", n, records(receipts))
 		}
-		say("Redis has no record now. A replay still returns %s, from the archive.", records(n))
+		say("Redis is now empty, but a replay still returns %s from the archive.", records(n))
 		d.pauseForReader(2 * time.Second)
 		return nil
 	})
@@ -305,7 +305,7 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 		return "", err
 	}
 	err = d.awaitBots(ctx, "all groups continue", func() bool { return int64(d.checker.totals().Handled) > n })
-	return fmt.Sprintf("The archive returned all %s, and the groups continued. Appends waited for it first: a record that only Redis has would be lost.", records(n)), err
+	return fmt.Sprintf("The archive returned all %s, and the groups continued. The demo waited for the archive first, because unarchived records would have been lost.", records(n)), err
 }
 
 // gate dials this process's connections to Redis, so that it can simulate a network outage.
@@ -320,7 +320,7 @@ func (g *gate) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if time.Now().Before(g.closedUntil) {
-		return nil, errors.New("the connections to Redis are cut")
+		return nil, errors.New("simulated network outage")
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
 	if err == nil {

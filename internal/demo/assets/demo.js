@@ -26,15 +26,15 @@ function faults(list) {
 }
 addEventListener("keydown", e => { if (!e.ctrlKey && !e.metaKey && !e.altKey) lines[e.key - 1]?.firstChild.click(); });
 
-const rows = ["Appended", "Handled", "Archived", "Handled twice"].map(k => h("div", {}, h("dt", {}, k), h("dd"), h("dd")));
+const rows = ["Appended", "Handled", "Archived", "Redelivered"].map(k => h("div", {}, h("dt", {}, k), h("dd"), h("dd")));
 function count(c) {
   const waits = c.appended - c.handled;
-  const odd = nodes.filter(n => n.state !== "follower").map(n => `${n.id} ${n.state === "leader" ? "leads" : n.state === "silent" ? "is down" : `is ${n.state}`}`);
+  const odd = nodes.filter(n => n.state !== "follower").map(n => `${n.id} ${n.state === "leader" ? "is the leader" : n.state === "silent" ? "is down" : `is ${n.state}`}`);
   const cells = [
-    [num(c.appended), "records with a receipt"],
-    [num(c.handled), waits ? `by all three groups; ${num(waits)} wait` : "by all three groups"],
-    [counted(timeline.counts?.archived), `${counted(timeline.counts?.live)} only in Redis so far; ${odd.join(", ")}`],
-    [num(c.twice), "with the same id, so the handler can tell"],
+    [num(c.appended), "acknowledged records"],
+    [num(c.handled), waits ? `by all three groups, ${num(waits)} waiting` : "by all three groups"],
+    [counted(timeline.counts?.archived), `${counted(timeline.counts?.live)} not archived yet; ${odd.join(", ")}`],
+    [num(c.twice), "handlers detect duplicates by ID"],
   ];
   cells.forEach(([n, note], i) => { put(rows[i].children[1], n); put(rows[i].children[2], note); });
   put($("#lost"), num(c.lost));

@@ -40,7 +40,7 @@ func Start(cmd *exec.Cmd, onLine func(string)) (*Process, error) {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", cmd, err)
+		return nil, fmt.Errorf("cannot start %s: %w", cmd, err)
 	}
 	p := &Process{cmd: cmd, Ended: make(chan struct{})}
 	go func() {

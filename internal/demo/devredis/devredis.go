@@ -39,11 +39,11 @@ type Server struct {
 func (s Server) Description() string {
 	switch s.Kind {
 	case Given:
-		return "the server you named; as durable as it is configured"
+		return "your own server, with its own persistence settings"
 	case Private:
-		return "a redis-server of its own without persistence; live records last as long as it runs"
+		return "a temporary redis-server without persistence"
 	}
-	return "the in-process Redis, because no redis-server is installed; nothing live survives the process"
+	return "the in-process Redis without persistence, because redis-server is not installed"
 }
 
 // binaryVariable is the environment variable that chooses the server's program.
@@ -94,7 +94,7 @@ func startServer(ctx context.Context, path, dir string) (Server, error) {
 		"--logfile", filepath.Join(dir, "redis.log"))
 	cmd.SysProcAttr = DiesWithParent()
 	if err := cmd.Start(); err != nil {
-		return Server{}, fmt.Errorf("start %s: %w", path, err)
+		return Server{}, fmt.Errorf("cannot start %s: %w", path, err)
 	}
 	s := Server{Kind: Private, URL: "unix://" + socket, Stop: func() {
 		_ = cmd.Process.Kill()
@@ -103,7 +103,7 @@ func startServer(ctx context.Context, path, dir string) (Server, error) {
 	if err := awaitSocket(ctx, socket); err != nil {
 		s.Stop()
 		log, _ := os.ReadFile(filepath.Join(dir, "redis.log"))
-		return Server{}, fmt.Errorf("redis-server did not come up: %w: %s", err, log)
+		return Server{}, fmt.Errorf("redis-server failed to start: %w: %s", err, log)
 	}
 	return s, nil
 }
