@@ -415,7 +415,7 @@ func TestActionsAreAuthorizedAndReportTheirResult(t *testing.T) {
 		{Action{Do: RetryNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},
 		{Action{Do: DeadLetterNow, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "not pending"},
 		{Action{Do: RetryAll, Stream: "cm/feed", Group: "notify"}, http.StatusConflict, "no dead letters"},
-		{Action{Do: RetryAll, Stream: "cm/feed"}, http.StatusConflict, "no group"},
+		{Action{Do: RetryAll, Stream: "cm/feed"}, http.StatusConflict, "group name is required"},
 		{Action{Do: "explode", Stream: "cm/feed"}, http.StatusConflict, "explode"},
 		{Action{Do: Pause, Stream: "cm/other"}, http.StatusNotFound, "cm/other"},
 	} {

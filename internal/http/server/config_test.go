@@ -169,7 +169,7 @@ func TestErrorsOfTheConfigurationShowNoSecret(t *testing.T) {
 		`[{strem: a/b, secret: whsec_hidden}]`: "strem",
 		`[{secret:whsec_hidden}]`:              "space after each colon",
 		`[{push:http://w/hidden}]`:             "space after each colon",
-		`[{a:hidden, a:hidden}]`:               "twice",
+		`[{a:hidden, a:hidden}]`:               "duplicate key",
 		`[{secret: *hidden}]`:                  "quotes",
 		`[{secret: !!int hidden}]`:             "quotes",
 		`[{workers: hidden}]`:                  "line 1",
@@ -195,7 +195,7 @@ func TestTokensThatWouldGrantOtherRightsAreRejected(t *testing.T) {
 		writer + " append orders# not payments":          "its own line",
 		writer + " append # shop/orders":                 "its own line",
 		writer + " read a/b\n" + writer + " append":      "duplicate token",
-		writer + " admin shop/orders":                    "all streams",
+		writer + " admin shop/orders":                    "cannot be restricted",
 		writer + " read a/b " + reader + "/hidden+ read": "word 4",
 	} {
 		_, err := ReadTokens(writeTempFile(t, text))
