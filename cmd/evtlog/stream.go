@@ -41,11 +41,16 @@ number of archived records.`,
 				return err
 			}
 			views := mapSlice(streams, viewStream)
-			return a.printList(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
+			err = a.printList(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
 				for _, v := range views {
 					fmt.Fprintf(w, "%s\t%d\t%s\t%d\n", v.Stream, v.RedisRecords, idAndTime(v.Newest), v.Groups)
 				}
 			})
+			isArchived := func(s operation.Stream) bool { return s.HasArchive || !s.Archived.IsZero() }
+			if a.output == "table" && slices.ContainsFunc(streams, isArchived) {
+				fmt.Fprintln(a.stderr, `IN REDIS is not the total: older records may be archived. See "evtlog stream info STREAM".`)
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "list only the streams in this `queue`, such as shop for shop/orders")
