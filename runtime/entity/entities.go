@@ -192,6 +192,9 @@ func (es *Entities[S, E]) failure(key string, cause error) error {
 	if uncertain, ok := errors.AsType[*evtlog.UncertainError](cause); ok { // the uncertainty concerns another call's events
 		cause = uncertain.Err
 	}
+	if errors.As(cause, new(*evtlog.RejectedError)) { // already names the stream and the outcome
+		return fmt.Errorf("entity %q: %w", key, cause)
+	}
 	return fmt.Errorf("call to entity %q of %s failed, nothing was written: %w", key, es.log.Name(), cause)
 }
 

@@ -80,6 +80,9 @@ type FailedError struct {
 
 // Error implements error.
 func (e *FailedError) Error() string {
+	if e.Restarts == 0 {
+		return fmt.Sprintf("%s failed: %v", e.Component, e.Err)
+	}
 	return fmt.Sprintf("%s failed permanently after %d restarts: %v", e.Component, e.Restarts, e.Err)
 }
 

@@ -204,6 +204,7 @@ func TestTreeReportsQueueDepth(t *testing.T) {
 
 func TestErrorsSayWhatToDo(t *testing.T) {
 	for want, err := range map[string]error{
+		"b/c failed: boom": &supervise.FailedError{Component: "b/c", Err: errBoom},
 		"b/c failed permanently after 3 restarts: boom":    &supervise.FailedError{Component: "b/c", Restarts: 3, Err: errBoom},
 		"components did not stop in time (boom): b/c, b/a": &supervise.StopError{Components: []string{"b/c", "b/a"}, Err: errBoom},
 		"panic: boom": &supervise.PanicError{Value: errBoom},

@@ -149,8 +149,10 @@ func (c *Client) Close() error {
 	return nil
 }
 
+var errClientClosed = fmt.Errorf("%w: %w", evtlog.ErrStopped, net.ErrClosed)
+
 func (c *Client) errClosed(op string) error {
-	return &ConnError{Op: op, Addr: c.Addr(), Err: fmt.Errorf("client %w: %w", evtlog.ErrStopped, net.ErrClosed)}
+	return &ConnError{Op: op, Addr: c.Addr(), Err: errClientClosed}
 }
 
 const (

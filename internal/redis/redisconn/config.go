@@ -151,7 +151,7 @@ func parseURL(raw string) (endpoint, error) {
 		return endpoint{}, badURL("the scheme is missing; use the form redis://host:port/database")
 	}
 	if raw == InProcessURL {
-		return endpoint{network: "pipe", seeds: []string{"in-process"}}, nil
+		return endpoint{network: "pipe", seeds: []string{inProcessAddr}}, nil
 	}
 	raw, hosts := cutHosts(raw)
 	u, err := url.Parse(raw)

@@ -62,7 +62,7 @@ func (e *ServerError) Error() string {
 	if e.Op == opConnect {
 		request = "the connection"
 	}
-	return fmt.Sprintf("Redis at %s rejected %s: %s; %s", e.Addr, request, strings.TrimSuffix(e.Message, "."), e.advice)
+	return fmt.Sprintf("%s rejected %s: %s; %s", serverName(e.Addr), request, strings.TrimSuffix(e.Message, "."), e.advice)
 }
 
 // Redirected reports whether another server may accept the command, as during a failover or slot
@@ -74,6 +74,17 @@ func (e *ServerError) Known() bool { return ruleFor(e.Message).prefix != "" }
 
 // Unwrap returns the evtlog sentinel.
 func (e *ServerError) Unwrap() error { return e.sentinel }
+
+// inProcessAddr is the placeholder address of the in-process Redis.
+const inProcessAddr = "in-process"
+
+// serverName names the server at addr in an error message.
+func serverName(addr string) string {
+	if addr == inProcessAddr {
+		return "the in-process Redis"
+	}
+	return "Redis at " + addr
+}
 
 // opConnect is the Op of making a connection.
 const opConnect = "connect"
@@ -91,6 +102,9 @@ type ConnError struct {
 
 // Error implements error.
 func (e *ConnError) Error() string {
+	if errors.Is(e.Err, errClientClosed) {
+		return evtlog.ErrStopped.Error() // no command was sent, and Redis is not at fault
+	}
 	var advice string
 	switch {
 	case errors.Is(e.Err, net.ErrClosed), errors.Is(e.Err, context.Canceled):
@@ -103,9 +117,9 @@ func (e *ConnError) Error() string {
 		advice = "; check that Redis is running and that the URL is correct"
 	}
 	if e.Op == opConnect {
-		return fmt.Sprintf("cannot connect to Redis at %s: %v%s", e.Addr, withoutAddresses(e.Err), advice)
+		return fmt.Sprintf("cannot connect to %s: %v%s", serverName(e.Addr), withoutAddresses(e.Err), advice)
 	}
-	return fmt.Sprintf("no valid reply from Redis at %s to %q, which may or may not have run: %v%s", e.Addr, e.Op, withoutAddresses(e.Err), advice)
+	return fmt.Sprintf("no valid reply from %s to %q, which may or may not have run: %v%s", serverName(e.Addr), e.Op, withoutAddresses(e.Err), advice)
 }
 
 // withoutAddresses removes a prefix such as "dial tcp 127.0.0.1:6379: connect: " from a network
@@ -114,7 +128,7 @@ func withoutAddresses(err error) error {
 	if call, ok := errors.AsType[*os.SyscallError](err); ok {
 		return call.Err
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr != nil {
+	if op, ok := errors.AsType[*net.OpError](err); ok && (op.Addr != nil || op.Op == "dial") {
 		return op.Err
 	}
 	return err

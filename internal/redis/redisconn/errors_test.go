@@ -87,6 +87,8 @@ func TestConnErrorGivesAdvice(t *testing.T) {
 		want string
 	}{
 		{ConnError{Op: "XADD q/s", Addr: "h:1", Err: io.EOF}, `no valid reply from Redis at h:1 to "XADD q/s", which may or may not have run: EOF`},
+		{ConnError{Op: "PING", Addr: "h:1", Err: errClientClosed}, "runtime or component has stopped"},
+		{ConnError{Op: opConnect, Addr: inProcessAddr, Err: net.ErrClosed}, "cannot connect to the in-process Redis: use of closed network connection"},
 		{ConnError{Op: "PING", Addr: "h:1", Err: &net.OpError{Op: "read", Net: "tcp", Addr: &net.TCPAddr{Port: 1}, Err: io.EOF}}, `no valid reply from Redis at h:1 to "PING", which may or may not have run: EOF`},
 		{ConnError{Op: opConnect, Addr: "h:1", Err: io.EOF}, "cannot connect to Redis at h:1: EOF; check that Redis is running and that the URL is correct"},
 		{ConnError{Op: opConnect, Addr: "h:1", Err: net.ErrClosed}, "cannot connect to Redis at h:1: use of closed network connection"},

@@ -37,6 +37,7 @@ func (l *Log) NewWriter(ctx context.Context) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
+	conn.Op = "append" // without the stream, which the publisher's errors and logs already name
 	return &Writer{conn: conn, log: l, token: rand.Text(), head: []string{"XADD", l.stream.Key()}, channel: keyspace.Events(l.stream.Queue())}, nil
 }
 
