@@ -47,7 +47,7 @@ func Open(path string) (*File, error) {
 	f := &File{handle: store, store: store, stopGC: stop}
 	f.gc.Go(func() {
 		store.RunGC(ctx, func(err error) {
-			slog.Default().Error("archive garbage collection failed", "error", err)
+			slog.Default().Error("archive garbage collection failed", "err", err)
 		})
 	})
 	return f, nil

@@ -69,9 +69,9 @@ func (a access) check(call string, conn *tls.ConnectionState, authorization stri
 	admin := cmp.Or(a.admin, a.token)
 	switch {
 	case n == appendAccess && a.token != "" && !hasToken(authorization, a.token) && !hasToken(authorization, admin):
-		return fmt.Errorf("%w: the archive cluster's token is missing or wrong", replicaapi.ErrDenied)
+		return fmt.Errorf("%w: the archive cluster's token is missing or wrong; set EVTLOG_ARCHIVE_TOKEN (Config.Token in Go)", replicaapi.ErrDenied)
 	case n == adminAccess && admin != "" && !hasToken(authorization, admin):
-		return fmt.Errorf("%w: the archive cluster's admin token is missing or wrong", replicaapi.ErrDenied)
+		return fmt.Errorf("%w: the archive cluster's admin token is missing or wrong; set EVTLOG_ARCHIVE_ADMIN_TOKEN (Config.Token in Go)", replicaapi.ErrDenied)
 	}
 	return nil
 }

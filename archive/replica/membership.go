@@ -79,7 +79,7 @@ func (n *Node) maintainMembership(ctx context.Context, m *member) error {
 			last = ""
 		case err.Error() != last && ctx.Err() == nil:
 			last = err.Error()
-			n.cfg.Logger.Info("cannot join the archive cluster yet, retrying", "member", m.id, "error", err)
+			n.cfg.Logger.Info("waiting to join the archive cluster", "member", m.id, "err", err)
 		}
 		delay := joinRetryInterval
 		if done {

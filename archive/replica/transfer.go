@@ -90,7 +90,7 @@ func (m *member) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.node.cfg.electionTimeout)
 	defer cancel()
 	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
-		m.node.cfg.Logger.Warn("leadership transfer failed", "node", m.node.cfg.Name, "error", err)
+		m.node.cfg.Logger.Warn("leadership transfer failed", "node", m.node.cfg.Name, "err", err)
 	}
 }
 

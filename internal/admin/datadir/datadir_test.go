@@ -88,7 +88,7 @@ func TestUnreadableSettingsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		``:                           "is damaged",
 		`{"format":1,"archive":"A"}`: "are required",
-		`{"format":2,"redis":{}}`:    "has the format 2",
+		`{"format":2,"redis":{}}`:    "uses format 2",
 	} {
 		dir := Dir(t.TempDir())
 		check(t, os.WriteFile(dir.Settings(), []byte(text), 0o600))

@@ -131,3 +131,15 @@ func TestRootLeavesAnotherUsersDirectoryAlone(t *testing.T) {
 	check(t, dir.checkUser(0, Read))
 	check(t, dir.checkUser(65532, Command))
 }
+
+func TestUnusableBackupSuggestsAnotherBackup(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{0, 1 << 16} { // an empty file, and a corrupt one
+		dir := Dir(t.TempDir())
+		if err := os.WriteFile(dir.Archive(), make([]byte, size), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := OpenBackup(t.Context(), dir)
+		wantError(t, err, "; use another backup")
+	}
+}

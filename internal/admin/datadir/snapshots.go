@@ -37,7 +37,7 @@ func (d *Directory) openSnapshots() error {
 		return err
 	}
 	if err := store.Prune(streams); err != nil {
-		d.opts.Logger.Warn("cannot remove unused entity snapshots", "error", err)
+		d.opts.Logger.Warn("cannot remove unused entity snapshots", "err", err)
 	}
 	return nil
 }

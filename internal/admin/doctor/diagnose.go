@@ -53,15 +53,15 @@ func diagnoseOpen(addr string, err error) []Diagnosis {
 		version *redislog.VersionError
 		format  *redislog.FormatError
 	)
-	reachable := Diagnosis{Check: "redis", State: OK, Detail: "reachable at " + addr}
+	reachable := Diagnosis{Check: "redis", State: OK, Detail: "reachable (" + addr + ")"}
 	switch {
 	case err == nil:
 		return []Diagnosis{reachable, {Check: "wire format", State: OK, Detail: "compatible with this version of evtlog"}}
 	case errors.As(err, &version):
-		reachable.Detail = "reachable at " + version.Addr
+		reachable.Detail = "reachable (" + version.Addr + ")"
 		return []Diagnosis{reachable, failedWith("version", err)}
 	case errors.As(err, &format):
-		reachable.Detail = "reachable at " + format.Addr
+		reachable.Detail = "reachable (" + format.Addr + ")"
 		return []Diagnosis{reachable, failedWith("wire format", err)}
 	}
 	return []Diagnosis{failedWith("redis", err)}
@@ -73,7 +73,7 @@ func diagnoseServer(i redislog.ServerInfo) []Diagnosis {
 	if i.Version == "" {
 		version = Diagnosis{Check: "version", State: Unknown, Detail: "Redis did not report its version", Next: "allow the Redis user to run INFO"}
 	}
-	role := Diagnosis{Check: "role", State: OK, Detail: fmt.Sprintf("%s, %s, %d replicas", i.Role, i.Mode, max(i.Replicas, 0))}
+	role := Diagnosis{Check: "role", State: OK, Detail: fmt.Sprintf("%s, %s, %s", i.Role, i.Mode, quantity(max(i.Replicas, 0), "replica"))}
 	switch {
 	case i.Role == "" || i.Mode == "":
 		role = Diagnosis{Check: "role", State: Unknown, Detail: "Redis did not report its role"}
@@ -83,10 +83,10 @@ func diagnoseServer(i redislog.ServerInfo) []Diagnosis {
 		role = failed("role", "Redis runs in "+i.Mode+" mode, which is not supported", "connect to a standalone primary or a Redis Cluster")
 	}
 	list := []Diagnosis{version, role, diagnosePersistence(i), diagnoseEviction(i)}
-	for _, watermark := range i.Warnings {
-		alreadyReported := strings.Contains(watermark, "maxmemory-policy") || strings.Contains(watermark, "nothing is persisted")
+	for _, warning := range i.Warnings {
+		alreadyReported := strings.Contains(warning, "maxmemory-policy") || strings.Contains(warning, "set appendonly yes")
 		if !alreadyReported && version.State == OK && role.State == OK {
-			list = append(list, Diagnosis{Check: "settings", State: Warning, Detail: watermark})
+			list = append(list, Diagnosis{Check: "settings", State: Warning, Detail: warning})
 		}
 	}
 	return list
@@ -159,14 +159,14 @@ type streamFacts struct {
 
 // diagnoseStream evaluates one stream and its groups.
 func diagnoseStream(f streamFacts) []Diagnosis {
-	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%d records in Redis, last ID %s", f.info.Length, idAndTime(f.info.Last))}
+	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%s in Redis, last ID %s", quantity(f.info.Length, "record"), idAndTime(f.info.Last))}
 	switch ahead := f.info.Last.Time().Sub(f.now); {
 	case !f.info.Last.IsZero() && ahead > clockSkewFailure:
 		d = failed(d.Check, fmt.Sprintf("the last ID %s is %s ahead of the local clock, so new records receive future timestamps and reads by time can miss them", f.info.Last, ahead.Round(time.Second)), "synchronize the clocks of this machine and all writers with NTP")
 	case f.isDeadLetterStream && f.info.Length > 0:
 		d.State = Warning
 		d.Next = fmt.Sprintf(`run "evtlog dead list %s"`, strings.TrimSuffix(f.name, ".dead"))
-		d.Detail = fmt.Sprintf("%d records of dead letters and their retries or drops", f.info.Length)
+		d.Detail = quantity(f.info.Length, "record") + " (dead letters and their retries or drops)"
 	}
 	list := []Diagnosis{d}
 	if f.hasArchive {
@@ -218,7 +218,7 @@ func diagnoseArchived(f streamFacts) Diagnosis {
 // ones.
 func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	check := "group " + f.name + "/" + l.Group
-	d := Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d records behind (%d pending)", l.Records, l.Pending)}
+	d := Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%s behind (%d pending)", quantity(l.Records, "record"), l.Pending)}
 	if l.Behind > 0 {
 		d.Detail += fmt.Sprintf(", the oldest is %s old", (l.Behind + l.Delay).Round(time.Second))
 	}
@@ -341,6 +341,14 @@ func FailingChecks(status archive.NodeStatus) string {
 		}
 	}
 	return strings.Join(failing, "  ")
+}
+
+// quantity formats a number with a noun, which takes the plural unless the number is 1.
+func quantity[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // idAndTime formats an ID with its time in UTC. The zone is explicit because the server and the

@@ -208,7 +208,7 @@ func diagnoseUploads(check string, f archive.Floor, usage archive.BucketUsage, w
 	case watermark.Less(usage.Last):
 		return append(list, failed(check, fmt.Sprintf("the archive is older than the bucket: the archive ends at %q and the bucket at %s", watermark, usage.Last), `run "evtlog restore"`))
 	case usage.Objects > 0:
-		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", usage.Bytes, usage.Objects, idAndTime(usage.Last), watermark.Time().Sub(usage.Last.Time()))})
+		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %s, up to %s, %s behind the archive", usage.Bytes, quantity(usage.Objects, "object"), idAndTime(usage.Last), watermark.Time().Sub(usage.Last.Time()))})
 	case usage.Location != "" && !watermark.IsZero():
 		return append(list, Diagnosis{Check: check, State: Warning, Detail: "no records have been uploaded yet", Next: "wait for the next upload (upload_every), or check that the archiving process uses this bucket"})
 	}
