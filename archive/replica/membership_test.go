@@ -99,7 +99,7 @@ func TestCheckRemove(t *testing.T) {
 		rejection string
 	}{
 		{[]raft.Server{a, b, c, d}, d, false, ""},
-		{[]raft.Server{a, b, c}, c, false, "only 2 voters remain"},
+		{[]raft.Server{a, b, c}, c, false, "leave only 2 voters"},
 		{[]raft.Server{a, b, c}, c, true, ""},
 		{[]raft.Server{a, b, c, reader}, reader, false, ""},
 		{[]raft.Server{a, reader}, a, true, "last voter"},

@@ -64,7 +64,7 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	o.records(1200)
 	o.run("erase cm/feed k1 --yes", true, "300 records")
 	o.records(900)
-	o.run("doctor", true, "in 1 objects")
+	o.run("doctor", true, "in 1 object,")
 	s3.Fail(s3test.Denied)
 	o.run("doctor", false, "check the credentials")
 	s3.Fail(nil)
@@ -139,7 +139,7 @@ func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
 	redis.Do("FLUSHALL")
 
 	wrong.run("doctor", false, "specify the correct bucket")
-	right.run("doctor", true, "in 1 objects")
+	right.run("doctor", true, "in 1 object,")
 	right.run("stream delete cm/feed --yes", true, "deleted")
 	right.run("doctor", true, "no streams")
 }

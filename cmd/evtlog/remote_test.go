@@ -159,7 +159,7 @@ func (s *shop) steps(t *testing.T) []step {
 	return []step{
 		{"version", "", "evtlog", standsAlone},
 		{"demo", "", "does not connect to a server", rejected},
-		{"serve", "shop/orders --listen 127.0.0.1:0 --health off", "server", rejected},
+		{"serve", "shop/orders --listen 127.0.0.1:0 --health off", "is locked by another process", rejected},
 		{"restore", "--yes", alone, rejected},
 		{"archive compact", "--yes", alone, rejected},
 		{"archive verify", "", alone, rejected},
@@ -303,6 +303,12 @@ func TestEveryCommandThroughServerURL(t *testing.T) {
 	}
 	t.Setenv("EVTLOG_TOKEN", adminToken)
 	for _, c := range steps {
+		switch c.command { // these reject the flag, so they never reach the directory's lock
+		case "serve":
+			c.want = "--server"
+		case "restore", "archive compact", "archive verify":
+			c.want = "Stop the server"
+		}
 		c.check(t, "--server", s.url)
 	}
 	s.checkReopenedAfterDelete(t)
@@ -385,13 +391,13 @@ func TestRemovalWithoutTokensRequiresAdminSocket(t *testing.T) {
 		wantExit(t, exitUsage, "--data DIR", "", append(strings.Fields(line), "--yes", "--server", s.url)...)
 	}
 	wantExit(t, exitNotFound, "mail", "", "group", "pause", "shop/orders", "mail", "--server", s.url)
-	wantExit(t, exitNotFound, "served", "", "stream", "info", "shop/old", "--server", s.url)
+	wantExit(t, exitNotFound, "that this server serves", "", "stream", "info", "shop/old", "--server", s.url)
 	if out := wantExit(t, exitOK, "shop/orders", "", "stream", "list", "--server", s.url); strings.Contains(out, "shop/old") {
 		t.Errorf("the port lists a stream that is not served: %s", out)
 	}
 	wantExit(t, exitOK, "shop/old", "", "stream", "list", "--data", dir)
 	wantExit(t, exitOK, `"data":1`, "", "replay", "shop/old", "--data", dir)
-	wantExit(t, exitNotFound, "served", "", "replay", "shop/old", "--reverse", "--server", s.url)
+	wantExit(t, exitNotFound, "that this server serves", "", "replay", "shop/old", "--reverse", "--server", s.url)
 	wantExit(t, exitUsage, "in-process Redis", "", "stream", "list", "--data", dir, "--redis", "redis://127.0.0.1:1")
 	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
 	wantExit(t, exitOK, "would erase  1 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)

@@ -59,7 +59,7 @@ func TestMissingRootDirectoryIsAnError(t *testing.T) {
 func TestOpenRejectsInvalidLocationsWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	for location, want := range map[string]string{
-		"":           "empty",
+		"":           "a location is required",
 		"s3:/events": "s3://bucket",
 		"s3://events?endpoint=https://me:hidden@host":    "AWS_SECRET_ACCESS_KEY",
 		"s3://events?endpoint=http://host;region=hidden": "with &",
