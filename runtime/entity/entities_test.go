@@ -407,7 +407,7 @@ func TestBadInputIsRejected(t *testing.T) {
 	type hidden struct{ Inner [1]struct{ secret int } }
 	type open struct{ Value any }
 	for want, err := range map[string]error{
-		"Apply rejected":               second(entity.Start(t.Context(), p.stream, config{})),
+		"invalid Apply":                second(entity.Start(t.Context(), p.stream, config{})),
 		"event type is an interface":   second(entity.Start(t.Context(), p.stream, config{Apply: (*account).apply})),
 		"Types: must not be empty":     startError(p.stream, entity.Config[int, int]{Types: evtlog.Types[int]{}}),
 		"share struct { M map":         startError(p.stream, entity.Config[struct{ M map[int]int }, int]{}),
