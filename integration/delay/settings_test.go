@@ -43,7 +43,7 @@ func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
 	}{
 		{runtime.StreamConfig{Archive: w.store, Expire: day}, day, "expire after 24h"},
 		{runtime.StreamConfig{Retention: evtlog.KeepFor(day)}, day, "trimmed after 24h"},
-		{runtime.StreamConfig{Retention: evtlog.KeepLast(1000)}, short, "keeps 1000 records"},
+		{runtime.StreamConfig{Retention: evtlog.KeepLast(1000)}, short, "keeps only 1000 records"},
 		{runtime.StreamConfig{}, -time.Second, "negative"},
 		{runtime.StreamConfig{Retention: evtlog.KeepFor(2 * day)}, day, ""},
 		{runtime.StreamConfig{Retention: evtlog.KeepLast(1)}, runtime.NoDelay, ""},
