@@ -13,43 +13,43 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "A server of evtlog does not reply"
-          description: "Prometheus gets no metrics from it, so no other alert can fire. See whether it runs, and read the end of its log."
+          summary: "An evtlog process is down"
+          description: "Prometheus cannot scrape the process, so its other alerts cannot fire. Check that the process is running, and read its log."
       - alert: EvtlogRedisDown
         expr: evtlog_tier_up{tier="redis"} == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach Redis"
-          description: "Appends, reads and groups have stopped. The log and evtlog doctor say why."
+          description: "Appends, reads and consumers are blocked. Check the log, and run evtlog doctor."
       - alert: EvtlogArchiveDown
         expr: evtlog_tier_up{tier="archive"} == 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the archive"
-          description: "New records are in Redis only, until it is full, and older ones cannot be read. Run evtlog archive status."
+          description: "Records accumulate in Redis, trimmed records cannot be read, and streams with commit durability are blocked. Run evtlog archive status."
       - alert: EvtlogBucketDown
         expr: evtlog_tier_up{tier="bucket"} == 0
         for: 5m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the bucket"
-          description: "Old records cannot be read or erased, and the archive's disk grows. The log and evtlog doctor say why."
+          description: "Old records cannot be read or erased, and the archive keeps growing. Check the log, and run evtlog doctor."
       - alert: EvtlogDiskNearlyFull
         expr: evtlog_disk_free_bytes / evtlog_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "The disk of the {{ $labels.disk }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: "A full disk stops archiving, and any append that waits for the archive. Make room, or give the disk more."
+          summary: "The {{ $labels.disk }} disk on {{ $labels.instance }} has only {{ $value | humanizePercentage }} free space"
+          description: "A full disk stops archiving and blocks appends that wait for the archive. Free some space or enlarge the disk."
       - alert: EvtlogGroupStuck
         expr: max by (job, stream, group) (evtlog_group_stuck_seconds) > 600
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "Group {{ $labels.group }} has not finished one record of {{ $labels.stream }} for {{ $value | humanizeDuration }}"
-          description: "Its handler fails or hangs, or the group has no consumer. evtlog doctor names the record."
+          summary: "Group {{ $labels.group }} has been stuck on one record of {{ $labels.stream }} for {{ $value | humanizeDuration }}"
+          description: "The handler is failing or hanging, or no consumer is running. Run evtlog doctor to find the record."
       - alert: EvtlogRequestsFail
         expr: |
           sum by (job, instance) (rate(evtlog_http_requests_total{code=~"5.."}[5m]))
@@ -57,69 +57,69 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} fail"
-          description: "The server's log says why."
+          summary: "{{ $value | humanizePercentage }} of the HTTP requests to {{ $labels.instance }} are failing"
+          description: "The server is responding with 5xx status codes. Check its log for the cause."
       - alert: EvtlogComponentDown
         expr: evtlog_components{state=~"failed|stopped"} > 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "A component of evtlog has given up"
-          description: "{{ $labels.instance }} has {{ $value }} components in state {{ $labels.state }}. Health() and the log say why. Restart the program once the cause is gone."
+          summary: "An evtlog component is no longer running"
+          description: "Components in state {{ $labels.state }} on {{ $labels.instance }}: {{ $value }}. Find the cause in the log, fix it, and restart the process."
       - alert: EvtlogDegraded
         expr: evtlog_components{state="degraded"} > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "A component of evtlog works around a fault"
-          description: "{{ $labels.instance }}: Redis or the archive has not replied for 5 minutes, or a group is paused."
+          summary: "An evtlog component on {{ $labels.instance }} is degraded"
+          description: "Common causes are an unavailable storage tier and a paused group. Check the log or the Components page of the console."
       - alert: EvtlogAppendsFail
         expr: rate(evtlog_publish_errors_total[2m]) > 0
         for: 3m
         labels: {severity: page}
         annotations:
-          summary: "Appends to {{ $labels.stream }} fail"
-          description: "{{ $value }} appends a second are {{ $labels.reason }}."
+          summary: "Appends to {{ $labels.stream }} are failing"
+          description: "{{ $value }} appends per second are failing with the reason {{ $labels.reason }}. Check the log, and run evtlog doctor."
       - alert: EvtlogRecordsLost
         expr: increase(evtlog_lost_ranges_total[10m]) > 0
         labels: {severity: page}
         annotations:
-          summary: "Records of {{ $labels.stream }} are lost"
-          description: "The log names the range and the reason; docs/concepts/guarantees.md says which setting prevents it."
+          summary: "Records of {{ $labels.stream }} may have been lost"
+          description: "Check the log for the ID range and the cause. See docs/concepts/guarantees.md for the settings that prevent loss."
       - alert: EvtlogGroupBehind
         expr: evtlog_group_oldest_pending_age_seconds > 600 unless evtlog_group_paused == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind {{ $labels.stream }}"
-          description: "evtlog group info shows which consumer holds the oldest record."
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.stream }}"
+          description: "Run evtlog group info to check the group's consumers. If they are healthy but slow, add workers."
       - alert: EvtlogDeadLetters
         expr: increase(evtlog_dead_lettered_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Group {{ $labels.group }} gave up on records of {{ $labels.stream }}"
-          description: "evtlog dead ls shows them with their reasons."
+          summary: "Group {{ $labels.group }} has new dead letters from {{ $labels.stream }}"
+          description: "Run evtlog dead list to see the errors. Fix the cause, and then run evtlog dead retry."
       - alert: EvtlogNotArchived
         expr: evtlog_archive_watermark_age_seconds > 300
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.stream }} has not been archived for {{ $value | humanizeDuration }}"
-          description: "Redis keeps the records meanwhile, and its memory grows. See whether the archive replies."
+          summary: "Archiving of {{ $labels.stream }} is {{ $value | humanizeDuration }} behind"
+          description: "Unarchived records cannot be trimmed, so Redis memory usage is growing. Check that the archive is available and has free disk space."
       - alert: EvtlogHistoryFailing
         expr: max by (stream) (evtlog_history_failing) > 0
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.stream }} cannot be uploaded or expired"
-          description: "The archive's disk grows meanwhile. The log and evtlog doctor with --bucket say why."
+          summary: "Uploading or expiring the records of {{ $labels.stream }} is failing"
+          description: "The archive keeps growing until this is fixed. Check the log, and run evtlog doctor with --bucket."
       - alert: EvtlogRedisSettings
         expr: evtlog_redis_warnings > 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Redis has a setting that endangers the log"
-          description: "evtlog doctor names the setting and the remedy."
+          summary: "A Redis setting could cause data loss"
+          description: "Run evtlog doctor to see which setting to change."
   - name: evtlog-archive-nodes
     rules:
       # The second term makes the alert fire even when all nodes are down.
@@ -128,18 +128,18 @@ groups:
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: "The archive has no leader"
-          description: "Nothing is archived until two of three nodes reach each other."
+          summary: "The archive cluster has no leader"
+          description: "Archiving is suspended until a majority of the nodes can reach each other. Run evtlog archive status."
       - alert: EvtlogArchiveNodeMissing
         expr: evtlog_raft_peer_up == 0
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Archive node {{ $labels.member }} does not reply"
-          description: "The archive works on, but the next loss stops it."
+          summary: "Archive node {{ $labels.member }} is not responding"
+          description: "The cluster is still available, but may not survive another failure. Restart or replace the node."
       - alert: EvtlogArchiveCertificateExpires
         expr: evtlog_archive_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "Replace the file; the node reads it again by itself."
+          description: "Replace the certificate file. The node loads the new certificate without a restart."

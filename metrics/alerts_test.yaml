@@ -16,23 +16,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, stream: cm/feed}
             exp_annotations:
-              summary: "cm/feed cannot be uploaded or expired"
-              description: "The archive's disk grows meanwhile. The log and evtlog doctor with --bucket say why."
+              summary: "Uploading or expiring the records of cm/feed is failing"
+              description: "The archive keeps growing until this is fixed. Check the log, and run evtlog doctor with --bucket."
       - {eval_time: 1m, alertname: EvtlogComponentDown}
       - eval_time: 4m
         alertname: EvtlogComponentDown
         exp_alerts:
           - exp_labels: {severity: page, instance: a, state: failed}
             exp_annotations:
-              summary: "A component of evtlog has given up"
-              description: "a has 1 components in state failed. Health() and the log say why. Restart the program once the cause is gone."
+              summary: "An evtlog component is no longer running"
+              description: "Components in state failed on a: 1. Find the cause in the log, fix it, and restart the process."
       - eval_time: 12m
         alertname: EvtlogGroupBehind
         exp_alerts:
           - exp_labels: {severity: ticket, stream: cm/feed, group: notify}
             exp_annotations:
-              summary: "Group notify is 24m 0s behind cm/feed"
-              description: "evtlog group info shows which consumer holds the oldest record."
+              summary: "Group notify is 24m 0s behind on cm/feed"
+              description: "Run evtlog group info to check the group's consumers. If they are healthy but slow, add workers."
   # On Kubernetes a target disappears with its pod. A pod that is replaced pages no one.
   - interval: 1m
     input_series:
@@ -51,8 +51,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: serve}
             exp_annotations:
-              summary: "A server of evtlog does not reply"
-              description: "Prometheus gets no metrics from it, so no other alert can fire. See whether it runs, and read the end of its log."
+              summary: "An evtlog process is down"
+              description: "Prometheus cannot scrape the process, so its other alerts cannot fire. Check that the process is running, and read its log."
   - interval: 1m
     input_series:
       - series: evtlog_disk_size_bytes{instance="a",disk="archive"}
@@ -73,12 +73,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, instance: a, disk: archive}
             exp_annotations:
-              summary: "The disk of the archive of a has 5% left"
-              description: "A full disk stops archiving, and any append that waits for the archive. Make room, or give the disk more."
+              summary: "The archive disk on a has only 5% free space"
+              description: "A full disk stops archiving and blocks appends that wait for the archive. Free some space or enlarge the disk."
       - eval_time: 16m
         alertname: EvtlogRequestsFail
         exp_alerts:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
-              summary: "50% of the requests to a fail"
-              description: "The server's log says why."
+              summary: "50% of the HTTP requests to a are failing"
+              description: "The server is responding with 5xx status codes. Check its log for the cause."

@@ -36,22 +36,22 @@ func TestArchiveMetricsAreWellFormed(t *testing.T) {
 
 func TestArchiveMetrics(t *testing.T) {
 	want := `
-# HELP evtlog_archive_records Archived records.
+# HELP evtlog_archive_records Number of records in this node's archive file.
 # TYPE evtlog_archive_records gauge
 evtlog_archive_records{stream="q/s"} 40
-# HELP evtlog_archive_check_ok 1 if a check of the readiness probe passes.
+# HELP evtlog_archive_check_ok Whether the node's health check passes (1) or not (0).
 # TYPE evtlog_archive_check_ok gauge
 evtlog_archive_check_ok{check="disk"} 0
 evtlog_archive_check_ok{check="leader"} 1
-# HELP evtlog_raft_is_leader 1 if this node leads the cluster.
+# HELP evtlog_raft_is_leader Whether this node is the Raft leader (1) or not (0).
 # TYPE evtlog_raft_is_leader gauge
 evtlog_raft_is_leader 1
-# HELP evtlog_raft_peer_up 0 if a member does not reply to the leader; reported only by the leader.
+# HELP evtlog_raft_peer_up Whether the Raft member responds to the leader (1) or not (0). Only the leader reports this metric.
 # TYPE evtlog_raft_peer_up gauge
 evtlog_raft_peer_up{member="a"} 1
 evtlog_raft_peer_up{member="b"} 0
 evtlog_raft_peer_up{member="c"} 1
-# HELP evtlog_raft_members Members of the cluster as this node knows them.
+# HELP evtlog_raft_members Number of Raft members known to this node. The kind is voter or nonvoter.
 # TYPE evtlog_raft_members gauge
 evtlog_raft_members{kind="nonvoter"} 1
 evtlog_raft_members{kind="voter"} 2

@@ -18,8 +18,8 @@ func NewDisk(name, dir string) prometheus.Collector {
 	labels := prometheus.Labels{"disk": name}
 	return &diskCollector{
 		dir:  dir,
-		free: prometheus.NewDesc("evtlog_disk_free_bytes", "Bytes that may still be written to the disk.", nil, labels),
-		size: prometheus.NewDesc("evtlog_disk_size_bytes", "Size of the disk.", nil, labels),
+		free: prometheus.NewDesc("evtlog_disk_free_bytes", "Space available on the file system.", nil, labels),
+		size: prometheus.NewDesc("evtlog_disk_size_bytes", "Total size of the file system.", nil, labels),
 	}
 }
 
