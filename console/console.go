@@ -12,7 +12,7 @@
 // minute, so revoked access takes effect within that time.
 //
 // A value that could not be measured completely is shown as a lower bound or as "unknown". See
-// docs/console.md for the load that the console causes.
+// docs/operate/monitoring.md for the load that the console causes.
 package console
 
 import (

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// erasureDelay is how long another process may still return an erased record, by docs/operate/history.md.
+// erasureDelay is how long another process may still return an erased record, by docs/operate/retention.md.
 const erasureDelay = 3 * second
 
 // erasures returns the entry of each key that was erased.

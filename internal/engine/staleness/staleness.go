@@ -12,7 +12,7 @@ import (
 )
 
 // MaxAge is how long a cache may still return a record after another process has removed it.
-// docs/operate/history.md promises this bound to users.
+// docs/operate/retention.md promises this bound to users.
 const MaxAge = 3 * time.Second
 
 // Source issues freshness tokens. The zero value is ready to use, and is safe for concurrent use.
