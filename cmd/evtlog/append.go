@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -44,6 +45,9 @@ func (a *app) appendCommand() *cobra.Command {
 print the new IDs in order. evtlog removes the whitespace between JSON tokens, and
 stores the event in the record's "data" field. If a line is rejected, the command stops
 and reports the line number. Earlier lines remain in the stream.
+
+To import a file, redirect standard input. If you also redirect standard output, the
+terminal shows the progress of the import instead of the IDs.
 
 With --records, each line is a complete record as printed by "evtlog replay". Use this
 flag to copy a stream (the copies receive new IDs), or to write plain Redis fields with
@@ -88,6 +92,8 @@ lines such as {"fields":{"name":"value"}}.`,
 func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Parser, timeout time.Duration) error {
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.stdout)}
 	budget := semaphore.NewWeighted(readAheadBytes)
+	progress := a.startImportProgress()
+	defer progress.stop()
 	lines := readLines(ctx, a.stdin, parse, budget)
 	for {
 		batch, readErr := nextLines(ctx, lines)
@@ -97,6 +103,7 @@ func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Pa
 		for _, l := range batch {
 			budget.Release(l.size())
 		}
+		progress.add(batch)
 		last := errors.Is(readErr, io.EOF)
 		if err := out.flush(last); err != nil {
 			return fmt.Errorf("cannot print the IDs of the appended records: %w", err)
@@ -108,6 +115,44 @@ func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Pa
 			return readErr
 		}
 	}
+}
+
+// importProgress shows how much of the input has been appended.
+type importProgress struct {
+	*progress
+	records int
+	// inputBytes is the size of the input, or 0 if the input is not a regular file.
+	inputBytes int64
+}
+
+// startImportProgress starts a status line, unless the line would mix with typed input or with IDs
+// on the terminal. The caller must call stop.
+func (a *app) startImportProgress() *importProgress {
+	out := a.stderr
+	if isTerminal(a.stdin) || isTerminal(a.stdout) {
+		out = io.Discard
+	}
+	p := &importProgress{progress: startProgress(out)}
+	p.setStatus("appending")
+	if file, ok := a.stdin.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
+			p.inputBytes = info.Size()
+		}
+	}
+	return p
+}
+
+// add counts a batch that has been appended.
+func (p *importProgress) add(batch []inputLine) {
+	if len(batch) == 0 {
+		return
+	}
+	p.records += len(batch)
+	status := "appended " + quantity(p.records, "record")
+	if done := batch[len(batch)-1].end; done <= p.inputBytes {
+		status += fmt.Sprintf(", %d%% of %.1f MiB", 100*done/p.inputBytes, float64(p.inputBytes)/(1<<20))
+	}
+	p.setStatus("%s", status)
 }
 
 // appendBatch appends one batch and prints the ID of each record, up to the first rejected line.
@@ -157,6 +202,8 @@ func printReceipt(out *itemPrinter, id evtid.ID) error {
 // inputLine is one parsed line; number counts from 1.
 type inputLine struct {
 	number int
+	// end is the number of input bytes up to and including this line.
+	end    int64
 	fields []evtlog.Field
 	err    error
 }
@@ -176,6 +223,12 @@ func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, budge
 		// JSON escapes expand a byte to at most six bytes. The remainder allows for punctuation.
 		scan.Buffer(make([]byte, 0, 64<<10), 8*evtlog.MaxRecordBytes+64<<10)
 		number := 0
+		var consumed int64
+		scan.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+			n, line, err := bufio.ScanLines(data, atEOF)
+			consumed += int64(n)
+			return n, line, err
+		})
 		send := func(l inputLine) bool {
 			if err := budget.Acquire(ctx, l.size()); err != nil {
 				return false
@@ -196,7 +249,7 @@ func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, budge
 			if err == nil {
 				err = evtlog.CheckFields(fields)
 			}
-			if !send(inputLine{number: number, fields: fields, err: err}) {
+			if !send(inputLine{number: number, end: consumed, fields: fields, err: err}) {
 				return
 			}
 		}
@@ -255,7 +308,7 @@ type lineError struct {
 }
 
 func (e *lineError) Error() string {
-	problem, remedy := cutRemedy(strings.TrimPrefix(e.err.Error(), "evtlog: "))
+	problem, remedy := cutRemedy(e.err.Error())
 	text := fmt.Sprintf("line %d: %s", e.line, problem)
 	switch {
 	case len(e.appendedAfter) > 0:

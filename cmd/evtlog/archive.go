@@ -128,7 +128,7 @@ corruption.`,
 // verifyNodes verifies the nodes sequentially, and returns one view and one error per node.
 func (a *app) verifyNodes(ctx context.Context, c *client.Client, where *clusterFlags) ([]verifyView, []error) {
 	views, errs := make([]verifyView, len(where.nodes)), make([]error, len(where.nodes))
-	progress := a.startProgress()
+	progress := startProgress(a.stderr)
 	defer progress.stop()
 	for i, address := range where.nodes {
 		progress.setStatus("verifying node %d of %d (%s)", i+1, len(where.nodes), address)
@@ -145,7 +145,7 @@ func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, erro
 	if err != nil {
 		return archive.Report{}, err
 	}
-	progress := a.startProgress()
+	progress := startProgress(a.stderr)
 	defer progress.stop()
 	progress.setStatus("verifying %s", path)
 	r, err := v.Verify(ctx)
@@ -243,7 +243,7 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 		return err
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
-	progress := a.startProgress()
+	progress := startProgress(a.stderr)
 	defer progress.stop()
 	progress.setStatus("compacting %s", view.File)
 	view.After, err = v.CompactSize()

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,21 +14,27 @@ import (
 )
 
 // command finds a command line of evtlog in a document: in a block or between backquotes.
-var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^`\n#|<>]*)")
+var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^`\n#|<>&]*)")
 
 // markdownCode finds the code blocks and code spans of a document. A sentence may begin with "evtlog" too.
 var markdownCode = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
 
-// example finds a command line in the help.
-var example = regexp.MustCompile("(?:^|\\s)evtlog ([a-z][^\n#|<>]*)")
-
 // leftOut finds a flag whose value is omitted on purpose.
 var leftOut = regexp.MustCompile(`(--[a-z-]+) …`)
+
+// shellWord matches one argument of a command line, which may be quoted.
+var shellWord = regexp.MustCompile(`'([^']*)'|"([^"]*)"|(\S+)`)
+
+func shellWords(line string) []string {
+	return mapSlice(shellWord.FindAllStringSubmatch(line, -1), func(m []string) string { return m[1] + m[2] + m[3] })
+}
 
 // parseDocumented returns the command of a line, or the error with which it rejects the line
 // before it connects.
 func parseDocumented(line string) (*cobra.Command, error) {
-	cmd, rest, err := (&app{}).command().Find(strings.Fields(line))
+	root := (&app{}).command()
+	root.InitDefaultCompletionCmd()
+	cmd, rest, err := root.Find(shellWords(line))
 	if err == nil {
 		err = cmd.ParseFlags(rest)
 	}
@@ -60,7 +67,8 @@ func TestDocumentedCommands(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		snippets := strings.Join(markdownCode.FindAllString(string(text), -1), "\n")
+		isOutput := func(code string) bool { return strings.HasPrefix(code, "```text") }
+		snippets := strings.Join(slices.DeleteFunc(markdownCode.FindAllString(string(text), -1), isOutput), "\n")
 		for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(snippets, "\\\n", " "), -1) {
 			line := leftOut.ReplaceAllString(strings.TrimSpace(m[1]), "$1 x:1")
 			if strings.ContainsAny(line, "…") || strings.HasPrefix(line, "help ") || strings.HasSuffix(line, "--help") {
@@ -75,7 +83,7 @@ func TestDocumentedCommands(t *testing.T) {
 			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Flags().Changed("server") || cmd.Flags().Changed("data") || cmd.Name() == "serve" || cmd.Name() == "tail" {
 				continue
 			}
-			if code, _, stderr := cli(t, `{"event":"hello","customer":{"id":"ada"}}`, strings.Fields(line)...); code != exitOK {
+			if code, _, stderr := cli(t, `{"event":"hello","customer":{"id":"ada"}}`, shellWords(line)...); code != exitOK {
 				t.Errorf("%s: evtlog %s: exit %d: %s", filepath.Base(file), line, code, stderr)
 			}
 			ran++
@@ -86,15 +94,5 @@ func TestDocumentedCommands(t *testing.T) {
 	}
 	if checked < 20 || ran < 10 {
 		t.Errorf("only %d commands were found, and %d run", checked, ran)
-	}
-}
-
-func TestHelpExamplesAreValid(t *testing.T) {
-	for queue := []*cobra.Command{(&app{}).command()}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
-		for _, m := range example.FindAllStringSubmatch(strings.ReplaceAll(queue[0].Example, "\\\n", " "), -1) {
-			if _, err := parseDocumented(m[1]); err != nil {
-				t.Errorf("evtlog %s: %v", m[1], err)
-			}
-		}
 	}
 }

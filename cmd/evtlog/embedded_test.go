@@ -99,7 +99,7 @@ func TestChangesThroughTheSocketSurviveACleanStop(t *testing.T) {
 					{"replay", "shop/orders.dead", "account is frozen", reads},
 					{"replay", "shop/misspelt", "not found", rejected},
 					{"append", "shop/orders", "EVT", appends},
-					{"erase", "shop/orders order-1 --yes", "erased  1 records", needsAdmin},
+					{"erase", "shop/orders order-1 --yes", "erased  1 record,", needsAdmin},
 					{"group pause", "shop/orders mail", "", needsAdmin},
 					{"group seek", "shop/orders mail --to end --yes", "", needsAdmin},
 					{"dead drop", "shop/orders --yes --id " + letters[0].ID.String(), "dropped", needsAdmin},
@@ -215,7 +215,7 @@ func TestEraseReachesTheEntitiesOfAProgram(t *testing.T) {
 	noError(t, err)
 	_, err = orders.Do(ctx, "ada", func(order) ([]order, error) { return []order{{Total: 7}}, nil })
 	noError(t, err)
-	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/orders", "ada", "--yes", "--data", dir)
+	wantExit(t, exitOK, "erased  1 record,", "", "erase", "shop/orders", "ada", "--yes", "--data", dir)
 	_, err = orders.Do(ctx, "ada", func(state order) ([]order, error) {
 		if state.Total != 0 {
 			t.Errorf("a command sees the erased state %v", state)

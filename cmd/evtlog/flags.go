@@ -206,7 +206,7 @@ func withFlagNames(text string, err error) string {
 	renamed := *e
 	renamed.Field = fieldFlags[e.Field].flag
 	renamed.Hint = cmp.Or(fieldFlags[e.Field].hint, e.Hint)
-	return strings.TrimPrefix(renamed.Error(), "evtlog: ")
+	return renamed.Error()
 }
 
 // completionTimeout limits how long shell completion waits for Redis or a server.

@@ -135,7 +135,7 @@ func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
 	redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
 	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
 	stop()
-	right.run("erase cm/feed ada --yes", true, "1 records") // it moves the stream to the bucket
+	right.run("erase cm/feed ada --yes", true, "1 record,") // it moves the stream to the bucket
 	redis.Do("FLUSHALL")
 
 	wrong.run("doctor", false, "specify the correct bucket")
@@ -211,7 +211,7 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 		if err := errors.Join(err, v.Close()); err != nil {
 			t.Fatal(err)
 		}
-		with("--archive", file, "--bucket", bucket).run("erase cm/feed bob --yes", true, "1 records") // it moves ada to the bucket
+		with("--archive", file, "--bucket", bucket).run("erase cm/feed bob --yes", true, "1 record,") // it moves ada to the bucket
 		return file, bucket
 	}
 	_, staging := fill()

@@ -193,7 +193,7 @@ func checkReadsThroughNodes(t *testing.T, nodes []string, w evtid.ID) {
 	if len(groups) != 1 || !groups[0].Lag.Exact || groups[0].Lag.Records != 50 {
 		t.Errorf("group info through the nodes: %+v", groups)
 	}
-	if code, _, stderr := cli(t, "", append([]string{"replay", "--archive", "x"}, where...)...); code != exitUsage || !strings.Contains(stderr, "one of them") {
+	if code, _, stderr := cli(t, "", append([]string{"replay", "--archive", "x"}, where...)...); code != exitUsage || !strings.Contains(stderr, "cannot be used together") {
 		t.Errorf("two archives: exit %d: %s", code, stderr)
 	}
 	if code, _, stderr := cli(t, "", "replay", "--redis", srv.URL(), "q/s", "--nodes", redistest.FreeAddr(t), "--archive-timeout", "300ms"); code != exitUnavailable {

@@ -132,8 +132,9 @@ func (p *itemPrinter) end() error {
 // progressInterval is the time between two updates of the progress line.
 const progressInterval = time.Second
 
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+// isTerminal reports whether one of the standard streams is connected to a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
@@ -187,10 +188,10 @@ type progress struct {
 }
 
 // startProgress starts showing a status line. The caller must call stop.
-func (a *app) startProgress() *progress {
+func startProgress(out io.Writer) *progress {
 	p := &progress{done: make(chan struct{})}
-	if isTerminal(a.stderr) {
-		p.running.Go(func() { p.show(a.stderr) })
+	if isTerminal(out) {
+		p.running.Go(func() { p.show(out) })
 	}
 	return p
 }
@@ -226,7 +227,7 @@ func (p *progress) show(out io.Writer) {
 // withProgress calls do, and shows the steps that do reports through [tier.Progress] on the status
 // line.
 func (a *app) withProgress(ctx context.Context, do func(context.Context) error) error {
-	progress := a.startProgress()
+	progress := startProgress(a.stderr)
 	defer progress.stop()
 	progress.setStatus("working")
 	return do(tier.WithProgress(ctx, func(step string) { progress.setStatus("%s", step) }))

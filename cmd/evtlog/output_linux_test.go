@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +12,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 )
 
 // openTerminal opens a pseudo-terminal. Output written to screen can be read from shown.
@@ -69,7 +73,7 @@ func TestProgressLineIsShownAndCleared(t *testing.T) {
 	screen, shown := openTerminal(t)
 	a := &app{stderr: screen}
 	synctest.Test(t, func(*testing.T) {
-		p := a.startProgress()
+		p := startProgress(a.stderr)
 		p.setStatus("%d of %d letters are done", 3, 8)
 		time.Sleep(progressInterval)
 		synctest.Wait()
@@ -81,5 +85,53 @@ func TestProgressLineIsShownAndCleared(t *testing.T) {
 	fmt.Fprintln(screen, "ready")
 	if line, err := shown.ReadString('\n'); err != nil || line != "\r\x1b[Kready\r\n" {
 		t.Errorf("%q, %v", line, err)
+	}
+}
+
+func TestImportShowsProgress(t *testing.T) {
+	t.Parallel()
+	const text = "1\r\n" + "invalid\r\n" // the import stops after a quarter of the input
+	file, err := os.Open(writeFile(t, "events.jsonl", text))
+	noError(t, err)
+	defer file.Close()
+	for want, in := range map[string]io.Reader{"appended 1 record, 25% of 0.0 MiB": file, "appended 1 record": strings.NewReader(text)} {
+		screen, shown := openTerminal(t)
+		synctest.Test(t, func(t *testing.T) {
+			a := &app{stdin: in, stdout: slowWriter{}, stderr: screen}
+			if err := a.appendLines(t.Context(), acceptingLog{}, recordjson.ParseEvent, time.Hour); err == nil {
+				t.Error("the invalid line was accepted")
+			}
+		})
+		fmt.Fprintln(screen)
+		line, err := shown.ReadString('\n')
+		noError(t, err)
+		if line != "\r\x1b[K"+want+" (1s)\r\x1b[K\r\n" {
+			t.Errorf("the terminal shows %q, want %q", line, want)
+		}
+	}
+}
+
+// slowWriter blocks until the status line has been updated once.
+type slowWriter struct{}
+
+func (slowWriter) Write(p []byte) (int, error) {
+	<-time.After(progressInterval * 3 / 2)
+	return len(p), nil
+}
+
+// acceptingLog accepts every append.
+type acceptingLog struct{ eventLog }
+
+func (acceptingLog) AppendBatch(_ context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
+	return make([]evtlog.Receipt, len(records)), nil
+}
+
+func TestNullDeviceIsNotATerminal(t *testing.T) {
+	t.Parallel()
+	null, err := os.Open(os.DevNull)
+	noError(t, err)
+	defer null.Close()
+	if isTerminal(null) {
+		t.Errorf("%s counts as a terminal", os.DevNull)
 	}
 }

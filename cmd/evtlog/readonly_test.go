@@ -90,8 +90,8 @@ func TestReadingCommandsNeedNoWriteAccessToABackup(t *testing.T) {
 	wantReadOnly(t, backup, map[string]string{
 		"archive verify --data DIR":                                     "ok",
 		"archive compact --data DIR --dry-run":                          "dry run",
-		"backup --data DIR --to NEW":                                    "1 records",
-		"backup --archive DIR/archive.db --bucket DIR/history --to NEW": "1 records",
+		"backup --data DIR --to NEW":                                    "1 record,",
+		"backup --archive DIR/archive.db --bucket DIR/history --to NEW": "1 record,",
 		"restore --from DIR --data NEW --yes":                           "shop/orders",
 		"restore --from DIR/archive.db --data DIR --dry-run":            "shop/orders",
 		"replay shop/orders --data DIR":                                 `"data":7`,

@@ -24,8 +24,7 @@ var (
 
 // printError prints err to standard error, without any credentials that its URLs contain.
 func (a *app) printError(err error) {
-	text := redact.URLs(withFlagNames(err.Error(), err))
-	a.notify("evtlog: %s", strings.TrimPrefix(text, "evtlog: "))
+	a.notify("evtlog: %s", redact.URLs(withFlagNames(err.Error(), err)))
 }
 
 // notify prints a message for the operator to standard error.

@@ -198,7 +198,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"pending retry", "shop/orders mail " + stuck, stuck, needsAdmin},
 		{"pending dead-letter", "shop/orders mail --yes " + stuck, "order-42", needsAdmin},
 		{"stream trim", "shop/orders --keep-last 3 --yes", "trimmed  1 record\n", needsAdmin},
-		{"erase", "shop/orders order-1 --yes", "erased  1 records", needsAdmin},
+		{"erase", "shop/orders order-1 --yes", "erased  1 record,", needsAdmin},
 		{"stream delete", "shop/orders --yes", "deleted", needsAdmin},
 		{"append", "shop/orders", "EVT", appends},
 	}
@@ -399,8 +399,8 @@ func TestRemovalWithoutTokensRequiresAdminSocket(t *testing.T) {
 	wantExit(t, exitOK, `"data":1`, "", "replay", "shop/old", "--data", dir)
 	wantExit(t, exitNotFound, "that this server serves", "", "replay", "shop/old", "--reverse", "--server", s.url)
 	wantExit(t, exitUsage, "in-process Redis", "", "stream", "list", "--data", dir, "--redis", "redis://127.0.0.1:1")
-	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
-	wantExit(t, exitOK, "would erase  1 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)
+	wantExit(t, exitOK, "erased  1 record,", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
+	wantExit(t, exitOK, "would erase  1 record,", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)
 	wantExit(t, exitOK, "deleted", "", "stream", "delete", "shop/old", "--yes", "--data", dir)
 	wantExit(t, exitOK, "would erase  0 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)
 	wantNumbers(t, 2, "--data", dir)

@@ -18,7 +18,7 @@ func TestRestoreNamesTheStreamsOfRedisThatAreNewerThanTheBackup(t *testing.T) {
 	s := serveData(t, dir, nil, "--redis", redis.URL())
 	s.post(t, 0, 1)
 	noError(t, s.end(syscall.SIGTERM))
-	o.run("backup --to "+backup, true, "1 records")
+	o.run("backup --to "+backup, true, "1 record,")
 	wantExit(t, exitOK, "", "0", append([]string{"append", "shop/new"}, o.flags...)...)
 	redis.Do("XADD", "emq:{shop}:stream:never-archived", "*", "n", "0")
 	noError(t, os.RemoveAll(dir))
@@ -51,7 +51,7 @@ func TestRestoreNamesBothAlternativesAfterAnErasure(t *testing.T) {
 	o := operator{t, []string{"--data", dir}}
 	appendAndUpload(t, dir, 0, 2)
 	o.run("backup --to "+backup, true, "2 records")
-	o.run("erase shop/orders order-1 --yes", true, "1 records")
+	o.run("erase shop/orders order-1 --yes", true, "1 record,")
 	noError(t, os.Remove(datadir.Dir(dir).Archive()))
 
 	o.run("restore --yes --from "+backup, false, "from the bucket alone")
@@ -70,7 +70,7 @@ func TestRestoreAdviceKeepsTheBackupOfOtherStreams(t *testing.T) {
 	appendAndUpload(t, dir, 0, 2)
 	wantExit(t, exitOK, "", "7", "append", "shop/payments", "--data", dir)
 	o.run("backup --to "+backup, true, "shop/payments")
-	o.run("erase shop/orders order-1 --yes", true, "1 records")
+	o.run("erase shop/orders order-1 --yes", true, "1 record,")
 	noError(t, os.Remove(datadir.Dir(dir).Archive()))
 
 	o.run("restore --yes --from "+backup, false, `"evtlog restore shop/payments"`)

@@ -167,7 +167,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	wantExit(t, exitOK, "", "99", "append", "shop/orders", "--key", "ada", "--server", s.url)
 	_ = s.end(syscall.SIGTERM)
 	wantExit(t, exitOK, "6 records", "", "archive", "verify", "--data", dir)
-	wantExit(t, exitUsage, "give --data", "", "erase", "shop/orders", "ada", "--archive", filepath.Join(dir, "archive.db"), "--bucket", filepath.Join(dir, "history"), "--yes")
+	wantExit(t, exitUsage, "Use --data", "", "erase", "shop/orders", "ada", "--archive", filepath.Join(dir, "archive.db"), "--bucket", filepath.Join(dir, "history"), "--yes")
 	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
 	wantExit(t, exitUsage, "--archive", "", "archive", "compact", "--data", dir, "--archive", "other.db", "--yes")
 	wantExit(t, exitOK, "compacted", "", "archive", "compact", "--data", dir, "--yes")

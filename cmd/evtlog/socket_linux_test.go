@@ -20,7 +20,7 @@ func TestSocketWithALongPathNeedsNoTemporaryFile(t *testing.T) {
 		startOwner(t, owner, dir, "shop/other", t.Output())
 		wantExit(t, exitOK, "EVT", "0", "append", "shop/orders", "--data", dir)
 		wantNumbers(t, 1, "--data", dir)
-		wantExit(t, exitOK, "1 records", "", "backup", "--data", dir, "--to", filepath.Join(parent, owner))
+		wantExit(t, exitOK, "1 record,", "", "backup", "--data", dir, "--to", filepath.Join(parent, owner))
 	}
 }
 

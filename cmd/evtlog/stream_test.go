@@ -42,7 +42,7 @@ func TestStreamTrim(t *testing.T) {
 	}{
 		{"q/plain --keep-last 1 --yes", exitUsage, "--no-archive"},
 		{"q/plain --keep-last 1 --no-archive", exitUsage, "--yes"},
-		{"q/plain --keep-last 0 --no-archive --yes", exitUsage, "above 0"},
+		{"q/plain --keep-last 0 --no-archive --yes", exitUsage, "must be positive"},
 		{"q/plain --keep-last 1 --keep-for 1h --no-archive --yes", exitUsage, "one of"},
 		{"q/plain --keep-last 1 --no-archive --yes --archive " + path, exitUsage, "no effect"},
 		{"q/plain --keep-last 1 --yes --archive " + path, exitFailed, "no records of the stream"},

@@ -165,7 +165,7 @@ func writeEntry(out *tar.Writer, name string, content []byte) error {
 func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream, error) {
 	var warnings []byte
 	streams, err := create(ctx, dir, func(file *filestore.Store, bucket string) (err error) {
-		warnings, err = extract(ctx, tar.NewReader(backup), file, bucket)
+		warnings, err = extract(ctx, tar.NewReader(&downloadProgress{ctx: ctx, in: backup}), file, bucket)
 		if err != nil {
 			return fmt.Errorf("the backup download is incomplete: %w; check the server's log and run the backup again", err)
 		}
@@ -340,6 +340,7 @@ func create(ctx context.Context, dir string, fill func(file *filestore.Store, bu
 
 // verify reads every record of a new directory, and returns the streams with their counts.
 func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archive.Stream, error) {
+	tier.Progress(ctx, "verifying the archive file")
 	if _, err := file.Verify(ctx); err != nil {
 		return nil, err
 	}
@@ -361,9 +362,13 @@ func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archiv
 	}
 	for i, s := range streams {
 		streams[i].Records = 0
+		progress := newRecordProgress(ctx, tiered, s.Name, archive.Range{To: s.Watermark})
 		for _, err := range tier.SkipGaps(ctx, tiered, s.Name, archive.Range{To: s.Watermark}) {
 			if err != nil {
 				return nil, err
+			}
+			if streams[i].Records%verifyReportInterval == 0 {
+				progress.report(ctx, "verified", int64(streams[i].Records))
 			}
 			streams[i].Records++
 		}

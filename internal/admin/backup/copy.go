@@ -223,6 +223,7 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	out := &appender{dst: c.dst.Archive, stream: c.stream}
+	out.progress = newRecordProgress(ctx, src, c.stream, archive.Range{After: after, To: c.source.watermark})
 	out.watermark, err = out.dst.Watermark(ctx, c.stream)
 	if err != nil {
 		return 0, err
@@ -272,6 +273,7 @@ type appender struct {
 	watermark evtid.ID
 	// readCount is the number of source records read, including those that dst already contained.
 	readCount int
+	progress  recordProgress
 }
 
 // copyRange appends the records in r that follow the watermark. At a gap it flushes the records
@@ -315,7 +317,7 @@ func (a *appender) appendBatch(ctx context.Context, batch []evtlog.Record) error
 		return err
 	}
 	a.watermark = w
-	tier.Progress(ctx, fmt.Sprintf("%s: %d records copied", a.stream, a.readCount))
+	a.progress.report(ctx, "copied", int64(a.readCount))
 	return nil
 }
 
