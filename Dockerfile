@@ -1,5 +1,5 @@
-# One static binary, run by a user without rights. The root can be read-only; only /data
-# is written to.
+# Builds an image that runs the static evtlog binary as an unprivileged user. The root file system
+# can be read-only, because evtlog writes only to /data.
 #
 #   docker build --build-arg VERSION=$(git describe --tags --always) -t evtlog .
 FROM golang:1.26 AS build

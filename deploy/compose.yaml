@@ -1,4 +1,5 @@
-# Redis, an archive of three nodes, a bucket, the HTTP server and Prometheus, for a first look at all parts:
+# A trial deployment with Redis, three archive nodes, a bucket, the HTTP server and Prometheus.
+# Create a token, start the containers, and append an event:
 #
 #   TOKEN=$(openssl rand -hex 16); echo "$TOKEN append" > deploy/tokens.txt
 #   docker compose -f deploy/compose.yaml up --build --detach
@@ -6,8 +7,8 @@
 #
 # The metrics are at http://127.0.0.1:4438/metrics, and the alerts at http://127.0.0.1:9090/alerts.
 #
-# The nodes talk in cleartext, so every container of this file can act as a node.
-# In production use certificates: see docs/operate/deploy.md.
+# The nodes do not use TLS, so any container in this file can act as a node.
+# In production, use certificates as described in docs/operate/archive-cluster.md.
 x-evtlog: &evtlog
   build: ..
   image: evtlog
@@ -20,7 +21,7 @@ x-archive: &archive
   <<: *evtlog
   environment:
     EVTLOG_ARCHIVE_TOKEN: change-this-archive-token
-    EVTLOG_ARCHIVE_ADMIN_TOKEN: change-this-admin-token # the server does not get this one
+    EVTLOG_ARCHIVE_ADMIN_TOKEN: change-this-admin-token # only for the nodes and their operator
 
 services:
   redis:
@@ -29,7 +30,8 @@ services:
     volumes: [redis:/data]
     restart: unless-stopped
 
-  # A node with damaged files keeps them and exits with code 6. If the other two have a leader, it joins again after:
+  # A node exits with code 6 if its files are damaged. If one of the other nodes is the leader,
+  # move the files aside, so that the node rejoins and copies the archive:
   #   docker compose stop archive-a
   #   docker run --rm --volumes-from "$(docker compose ps -aq archive-a)" busybox mv /data/archive /data/archive.damaged
   #   docker compose start archive-a
@@ -54,7 +56,8 @@ services:
       EVTLOG_STREAMS: "[{name: shop/orders, keep_last: 1000}]"
       EVTLOG_ARCHIVE_NODES: "[archive-a:7461, archive-b:7461, archive-c:7461]"
       EVTLOG_ARCHIVE_TOKEN: change-this-archive-token
-      # A directory serves one machine. For S3, write s3://BUCKET/PREFIX, and add AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+      # A directory works only if all servers run on one machine. For S3, use s3://BUCKET/PREFIX,
+      # and add AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
       EVTLOG_ARCHIVE_BUCKET: /data/bucket
       EVTLOG_HEALTH_LISTEN: 0.0.0.0:4438
       EVTLOG_HTTP_LISTEN: 0.0.0.0:4437

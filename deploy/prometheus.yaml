@@ -1,4 +1,4 @@
-# The Prometheus of compose.yaml. To be paged, add your Alertmanager under "alerting".
+# Prometheus configuration for compose.yaml. To receive alerts, add your Alertmanager under "alerting".
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -30,7 +30,7 @@ streams:
 #   - stream: shop/orders # or a pattern, which adds the group to every matching stream
 #     group: mail
 #     push: http://127.0.0.1:8080/mail
-#     secret: (signs the requests; make one with "echo whsec_$(openssl rand -base64 32)")
+#     secret: (signs the requests; generate a secret with "echo whsec_$(openssl rand -base64 32)")
 #     ordered: true # deliver each key's records in sequence
 #     workers: 16 # maximum number of concurrent requests; the default is 1
 #     max_deliveries: 10 # attempts before a record is dead-lettered; -1 means no limit
@@ -42,7 +42,7 @@ streams:
 # archive:
 #   file: feed.archive
 #   nodes: [archive-0:7461, archive-1:7461, archive-2:7461]
-#   token: (better in $EVTLOG_ARCHIVE_TOKEN)
+#   token: (prefer $EVTLOG_ARCHIVE_TOKEN, which keeps the secret out of this file)
 #   ca: ca.pem
 #   cert: client.pem
 #   key: client.key

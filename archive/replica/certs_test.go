@@ -104,8 +104,8 @@ func dialConfig(t testing.TB, nodes *testCA, files client.TLS) *tls.Config {
 	return conf
 }
 
-// The certificates that docs/operate/archive-cluster.md has people make are those that
-// three nodes and a client need.
+// Three nodes and a client work with the certificates that the script in
+// docs/operate/archive-cluster.md creates.
 func TestDocumentedCertificatesWork(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
@@ -113,7 +113,8 @@ func TestDocumentedCertificatesWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, recipe, _ := strings.Cut(string(page), "```sh\n")
+	_, section, _ := strings.Cut(string(page), "### Create certificates\n")
+	_, recipe, _ := strings.Cut(section, "```sh\n")
 	recipe, _, found := strings.Cut(recipe, "```")
 	if !found {
 		t.Fatal("the page has no recipe")
@@ -136,7 +137,7 @@ func TestDocumentedCertificatesWork(t *testing.T) {
 		nodes, peers = append(nodes, n), append(peers, n.Address())
 	}
 	awaitVoters(t, nodes, 3)
-	conf, err := files("game-server").Client()
+	conf, err := files("shop").Client()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,6 @@
-# An archive of three nodes. The certificates come from the Secret evtlog-archive-tls:
-# see "Certificates" in docs/operate/deploy.md. Only the nodes and their operator get the admin token:
+# An archive cluster of three nodes. "Run on Kubernetes" in docs/operate/deploy.md shows how to create
+# the certificates in the Secret evtlog-archive-tls. The admin token has its own Secret, because only
+# the nodes and their operator may know it:
 #
 #   kubectl create secret generic evtlog-archive-admin --from-literal=token=$(openssl rand -hex 16)
 apiVersion: v1
@@ -8,7 +9,7 @@ metadata:
   name: evtlog-archive
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # the nodes find each other before they are ready
+  publishNotReadyAddresses: true # the nodes must find each other before they are ready
   selector: {app: evtlog-archive}
   ports:
     - {name: archive, port: 7461}
@@ -29,13 +30,13 @@ metadata:
 spec:
   replicas: 3
   serviceName: evtlog-archive
-  podManagementPolicy: Parallel # a cluster is founded when all three are there
+  podManagementPolicy: Parallel # bootstrapping requires all three nodes to be running
   selector:
     matchLabels: {app: evtlog-archive}
   template:
     metadata:
       labels: {app: evtlog-archive}
-      # Prometheus needs ca.crt and the server_name evtlog-archive-0.evtlog-archive, but no certificate of its own.
+      # Prometheus needs ca.crt and the server_name evtlog-archive-0.evtlog-archive, but no client certificate.
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7461", prometheus.io/scheme: https}
     spec:
       terminationGracePeriodSeconds: 30
@@ -49,9 +50,10 @@ spec:
                 labelSelector:
                   matchLabels: {app: evtlog-archive}
       containers:
-        # A node with damaged files keeps them and exits with code 6. If the other two have a leader, it joins again after:
+        # A node exits with code 6 if its files are damaged. If one of the other nodes is the leader,
+        # move the files aside, so that the node rejoins and copies the archive:
         #   kubectl debug evtlog-archive-0 --copy-to=repair --same-node --container=archive --image=busybox -- mv /data/archive /data/archive.damaged
-        #   kubectl delete pod repair    # once it has ended
+        #   kubectl delete pod repair    # after the pod has completed
         - name: archive
           image: evtlog
           args:

@@ -1,10 +1,10 @@
-# The HTTP server. It needs a Redis server and an S3 bucket; the Secret evtlog holds their URLs:
+# Runs "evtlog serve", which needs Redis and an S3 bucket. Store their URLs and the tokens in a Secret:
 #
 #   kubectl create secret generic evtlog --from-literal=redis-url=redis://redis:6379 \
 #     --from-literal=bucket='s3://events/prod?region=eu-west-1' \
 #     --from-literal=archive-token=$(openssl rand -hex 16) --from-file=tokens.txt
 #
-# Unless the pods have a role that may use the bucket, give them its credentials:
+# Unless the pods have a role with access to the bucket, also store the S3 credentials:
 #
 #   kubectl create secret generic evtlog-bucket --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
 apiVersion: v1
@@ -41,7 +41,7 @@ kind: Deployment
 metadata:
   name: evtlog-serve
 spec:
-  replicas: 2 # any number may append to one stream
+  replicas: 2 # any number of servers can append to the same stream
   selector:
     matchLabels: {app: evtlog-serve}
   template:
@@ -90,4 +90,4 @@ spec:
             secretName: evtlog
             items: [{key: tokens.txt, path: tokens.txt}]
         - name: tls
-          secret: {secretName: evtlog-client-tls} # a client's certificate: see docs/operate/deploy.md
+          secret: {secretName: evtlog-client-tls} # the client certificate; see docs/operate/deploy.md

@@ -45,10 +45,13 @@ func deployGuideSnippet(t *testing.T, heading string) string {
 }
 
 // The server runs with the Redis ACL from docs/operate/deploy.md. Only CONFIG commands may be denied.
+// The test revokes SCAN, because the page says that serving named streams does not need it.
 func TestDocumentedRedisACLIsSufficient(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	if reply := srv.Do(strings.Fields(deployGuideSnippet(t, "Redis"))...); !strings.Contains(reply, "OK") {
+	withoutShell := strings.NewReplacer("redis-cli", "", "'", "", "\\\n", "")
+	acl := withoutShell.Replace(deployGuideSnippet(t, "Restrict Redis access with an ACL"))
+	if reply := srv.Do(strings.Fields(acl + " -scan")...); !strings.Contains(reply, "OK") {
 		t.Fatal(reply)
 	}
 	var log bytes.Buffer
@@ -101,9 +104,10 @@ func TestDocumentedCertificateCommandsWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, recipe, _ := strings.Cut(string(page), "```sh\n")
+	_, section, _ := strings.Cut(string(page), "### Create certificates\n")
+	_, recipe, _ := strings.Cut(section, "```sh\n")
 	functions, _, _ := strings.Cut(recipe, "authority nodes-ca")
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", functions+deployGuideSnippet(t, "Certificates"))
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", functions+deployGuideSnippet(t, "Run on Kubernetes"))
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
