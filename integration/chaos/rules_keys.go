@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// These rules check keyedStream. Each exception is a limit in docs/reference/limits.md or docs/develop/consumers.md.
+// These rules check keyedStream. Each exception is a limit in docs/reference/limits.md,
+// docs/develop/consumers.md or docs/develop/retries.md.
 
 // bodies returns the records of an atomic append. The last one has the payload or the body of the request.
 func (e entry) bodies() (all []string) {

@@ -1,5 +1,5 @@
-// Package recipes tests the functions that the manual offers for copying. This file contains exact
-// copies of them, and integration.TestDocumentedCode fails if a page differs.
+// Package recipes runs the Go code of the manual. Each Go block of a page is an excerpt of a file in
+// this directory or in examples, and archtest.TestManualQuotesTestedCode fails if the two differ.
 package recipes
 
 import (
