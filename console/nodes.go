@@ -27,7 +27,7 @@ func (c *collector) measureNodes(time.Time) (delay time.Duration) {
 	leader := c.leader
 	c.mu.Unlock()
 	if elected {
-		c.addMark(Mark{Text: "election: " + leader + " is the leader"})
+		c.addMark(Mark{Text: "new leader: " + leader})
 	}
 	return measureInterval
 }

@@ -244,7 +244,7 @@ func (r browserTest) checkFaults(t *testing.T) {
 	until(t, p, `document.querySelectorAll("#faults button").length === 6`)
 	for _, fault := range []struct{ key, begins, mark, ends string }{
 		{"1", faultLines + `[0].includes("was killed")`, "mail killed", faultLines + `[0].includes("The consumer restarted")`},
-		{"2", faultLines + `[1].includes(" became the leader after ")`, "election: ", faultLines + `[1].includes("has caught up")`},
+		{"2", faultLines + `[1].includes(" became the leader after ")`, "new leader: ", faultLines + `[1].includes("has caught up")`},
 	} {
 		seen := marks + `.filter(m => m.includes("` + fault.mark + `")).length`
 		before, begun := eval[int](t, console, seen), latch(t, p, fault.begins)

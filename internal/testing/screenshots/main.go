@@ -29,6 +29,13 @@ var pictures = map[string]bool{"console.png": false, "console-dark.png": true}
 // minute makes the axis of the console one minute long.
 const minute = `(s => { s.value = 60000; s.dispatchEvent(new Event("change")) })(document.querySelector("select"))`
 
+// pauseAudit pauses a group, so that the pictures show a lag. The demo's own button would resume the
+// group before the pictures are taken.
+const pauseAudit = `fetch("console/act", {
+	method: "POST", headers: {"Content-Type": "application/json"},
+	body: JSON.stringify({do: "pause", stream: "cm/feed", group: "audit"}),
+}).then(reply => reply.ok)`
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := run(ctx, filepath.Join("docs", "img"))
@@ -116,7 +123,7 @@ func takeDemo(ctx context.Context, b *browser.Browser, url, dir string) error {
 		{done: "true", rest: 35 * time.Second},
 		{key: "1", done: `document.querySelectorAll("#faults .done").length === 1`, rest: 5 * time.Second},
 		{key: "2", done: `document.querySelectorAll("#faults .done").length === 2`, rest: 5 * time.Second},
-		{key: "5", done: `document.querySelector("#faults li:nth-child(5)").textContent.includes("has trimmed")`},
+		{done: pauseAudit, rest: 10 * time.Second},
 	} {
 		if err := demo.Press(step.key); err != nil {
 			return err
