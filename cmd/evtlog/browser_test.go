@@ -166,6 +166,11 @@ func TestPages(t *testing.T) {
 	t.Run("range", r.checkRangeAcrossTiers)
 	t.Run("break", r.checkFaults)
 	t.Run("keyboard", r.checkKeyboard)
+
+	// The cleanup of startDemo checks that the demo exits successfully even with a paused group.
+	p := r.open(t, "console/#/g/cm/feed/audit", desktop)
+	click(t, p, "button[value=pause]")
+	waitForText(t, p, ".lanes", `paused, \d\d+ behind`)
 }
 
 const rows = `document.querySelectorAll(".feed li button").length`

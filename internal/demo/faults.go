@@ -305,7 +305,7 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 		return "", err
 	}
 	err = d.awaitBots(ctx, "all groups continue", func() bool { return int64(d.checker.totals().Handled) > n })
-	return fmt.Sprintf("The archive returned all %s, and the groups continued. The demo waited for the archive first, because unarchived records would have been lost.", records(n)), err
+	return fmt.Sprintf("The archive returned all %s, and the groups continued. Any record that was not yet archived would have been lost.", records(n)), err
 }
 
 // gate dials this process's connections to Redis, so that it can simulate a network outage.

@@ -26,7 +26,7 @@ function faults(list) {
 }
 addEventListener("keydown", e => { if (!e.ctrlKey && !e.metaKey && !e.altKey) lines[e.key - 1]?.firstChild.click(); });
 
-const rows = ["Appended", "Handled", "Archived", "Redelivered"].map(k => h("div", {}, h("dt", {}, k), h("dd"), h("dd")));
+const rows = ["Appended", "Handled", "Archived", "Handled twice"].map(k => h("div", {}, h("dt", {}, k), h("dd"), h("dd")));
 function count(c) {
   const waits = c.appended - c.handled;
   const odd = nodes.filter(n => n.state !== "follower").map(n => `${n.id} ${n.state === "leader" ? "is the leader" : n.state === "silent" ? "is down" : `is ${n.state}`}`);
