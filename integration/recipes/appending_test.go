@@ -86,8 +86,11 @@ func Example_appendingResolve() {
 			defer cancel()
 			id, err = uncertain.ID, ada.Resolve(resolve, uncertain.ID)
 		}
+		if err != nil {
+			return err
+		}
 		fmt.Println("written:", !id.IsZero())
-		return err
+		return nil
 	})
 	// Output:
 	// written: true
