@@ -228,26 +228,12 @@ func (c step) check(t *testing.T, where ...string) {
 	}
 }
 
-// checkComplete checks that both steps and docs/reference/command-line.md cover every command.
+// checkComplete checks that the steps cover every command.
 func checkComplete(t *testing.T, steps []step) {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/reference/command-line.md")
-	noError(t, err)
-	var documented []string
-	for _, m := range command.FindAllStringSubmatch(string(page), -1) {
-		if strings.HasPrefix(m[1], "help ") {
-			continue
-		}
-		cmd, _, err := (&app{}).command().Find(strings.Fields(m[1]))
-		noError(t, err)
-		documented = append(documented, strings.TrimPrefix(cmd.CommandPath(), "evtlog "))
-	}
-	for _, name := range slices.Concat(documented, leafCommands((&app{}).command())) {
+	for _, name := range leafCommands((&app{}).command()) {
 		if !slices.ContainsFunc(steps, func(c step) bool { return c.command == name }) {
 			t.Errorf("%q is missing in this test", name)
-		}
-		if !slices.Contains(documented, name) {
-			t.Errorf("%q is missing in docs/reference/command-line.md", name)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func TestRestoreAdviceKeepsTheBackupOfOtherStreams(t *testing.T) {
 	noError(t, os.Remove(datadir.Dir(dir).Archive()))
 
 	o.run("restore --yes --from "+backup, false, `"evtlog restore shop/payments"`)
-	o.run("restore shop/payments --yes --from "+backup, false, "restore the remaining streams")
+	o.run("restore shop/payments --yes --from "+backup, false, "Restore the remaining streams")
 	o.run("restore --yes", true, "shop/orders")
 	wantNumbers(t, 1, "--data", dir)
 	o.run("replay shop/payments", true, `"data":7`)
@@ -90,6 +90,6 @@ func TestABackupThatLacksRecordsIsKeptAndFails(t *testing.T) {
 	s.post(t, 0, 2)
 	redis.Do("XADD", "emq:{shop}:stream:unserved", "*", "n", "1")
 
-	wantExit(t, exitFailed, "shop/unserved: its records up to", "", "backup", "--data", dir, "--to", backup)
+	wantExit(t, exitFailed, "shop/unserved: some records up to", "", "backup", "--data", dir, "--to", backup)
 	wantNumbers(t, 2, "--data", backup)
 }
