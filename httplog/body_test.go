@@ -91,7 +91,7 @@ func TestALongBatchIsAppendedInParts(t *testing.T) {
 	retry := s.do("POST", "/cm/feed", long, "Idempotency-Key", "1")
 	retry.wantHeader(t, "a retry", 204, "Idempotent-Replayed", "true")
 	retry.wantHeader(t, "a retry", 204, "Stream-Next-Offset", first.next())
-	s.do("POST", "/cm/feed", numbers(0, 1100), "Idempotency-Key", "1").want(t, "another end", 422, "other records")
+	s.do("POST", "/cm/feed", numbers(0, 1100), "Idempotency-Key", "1").want(t, "another end", 422, "different records")
 	s.wantEvents("/cm/feed?", long)
 
 	half := `"` + strings.Repeat("x", 1<<19-len(`data""`)) + `"` // two fit into an atomic append, but not with their key

@@ -215,7 +215,7 @@ func TestDuplicateDataOrKeyFieldIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for _, record := range []string{`{"data":1,"data":2}`, `{"data":1,"fields":{"data":"2"}}`, `{"key":"a","fields":{"key":"b"}}`} {
-		s.do("POST", "/cm/feed?records&key=a", record).want(t, record, 400, "second")
+		s.do("POST", "/cm/feed?records&key=a", record).want(t, record, 400, "only one")
 	}
 	s.wantLength(0)
 }

@@ -309,7 +309,7 @@ func TestReadByTime(t *testing.T) {
 		}
 		s.get("/cm/feed?offset="+a.next()).want(t, "the offset after "+query, 200, "")
 	}
-	for query, want := range map[string]string{"from=soon": `from "soon"`, "from=1h&to=2h": "before", "from=1h&to=now&live=sse": "cannot be combined"} {
+	for query, want := range map[string]string{"from=soon": `from: invalid time "soon"`, "from=1h&to=2h": "before", "from=1h&to=now&live=sse": "cannot be combined"} {
 		s.get("/cm/feed?"+query).want(t, query, 400, want)
 	}
 }

@@ -56,7 +56,7 @@ func TestCheckRejectsDelayLongerThanRecordLifetime(t *testing.T) {
 	}{
 		{Stream{Expire: hour}, true, "expire after 1h"},
 		{Stream{KeepFor: hour}, false, "trimmed after 1h"},
-		{Stream{KeepLast: 5}, false, "keeps 5 records"},
+		{Stream{KeepLast: 5}, false, "keeps only 5 records"},
 		{Stream{KeepLast: 5, Expire: 2 * hour}, true, ""},
 	} {
 		cfg := withConsumer(t, `stream: q/s, group: g, push: "http://w", delay: 1h`)
