@@ -50,6 +50,21 @@ func parseDocumented(line string) (*cobra.Command, error) {
 	return cmd, err
 }
 
+// runsOnRedisAlone reports whether a parsed command needs only a Redis that contains the manual's
+// example stream and group. That Redis then takes the place of "--data events".
+func runsOnRedisAlone(cmd *cobra.Command) bool {
+	flags := cmd.Flags()
+	if flags.NArg() == 0 || flags.Changed("nodes") || flags.Changed("server") || cmd.Name() == "serve" || cmd.Name() == "tail" {
+		return false
+	}
+	if !flags.Changed("data") {
+		return true
+	}
+	needsStoredData := cmd.Name() == "erase" || cmd.Name() == "trim" || cmd.Name() == "restore" || flags.Changed("id") || flags.Changed("records")
+	isExample := slices.Contains([]string{"shop/orders", "shop/orders mail"}, strings.Join(flags.Args(), " "))
+	return isExample && !needsStoredData && cmd.Flag("data").Value.String() == "events"
+}
+
 // Every command line in the documentation names a command, arguments and flags that exist. Those
 // about a stream are run; other tests run the servers and the commands about archive nodes.
 func TestDocumentedCommands(t *testing.T) {
@@ -80,9 +95,10 @@ func TestDocumentedCommands(t *testing.T) {
 				continue
 			}
 			checked++
-			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Flags().Changed("server") || cmd.Flags().Changed("data") || cmd.Name() == "serve" || cmd.Name() == "tail" {
+			if !runsOnRedisAlone(cmd) {
 				continue
 			}
+			line = strings.Replace(line, " --data events", "", 1)
 			if code, _, stderr := cli(t, `{"event":"hello","customer":{"id":"ada"}}`, shellWords(line)...); code != exitOK {
 				t.Errorf("%s: evtlog %s: exit %d: %s", filepath.Base(file), line, code, stderr)
 			}
