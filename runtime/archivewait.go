@@ -256,7 +256,7 @@ func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 				s.archiveSoon()
 			}
 		})
-		rt.cfg.Logger.Debug("subscription to archiving requests ended", "error", err)
+		rt.cfg.Logger.Debug("subscription to archiving requests ended", "err", err)
 		attempt = nextAttempt(attempt, pause, time.Since(began))
 		pause = reconnect.Delay(attempt, rand.Float64())
 	}

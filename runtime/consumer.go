@@ -120,7 +120,7 @@ func (g *Group) awaitSkipped(ctx context.Context) {
 		err = s.awaitVisible(ctx, last)
 	}
 	if err != nil {
-		s.rt.cfg.Logger.Warn("new group may have skipped records that are not readable yet", "stream", s.name, "group", g.name, "error", err)
+		s.rt.cfg.Logger.Warn("new group may have skipped records that are not readable yet", "stream", s.name, "group", g.name, "err", err)
 	}
 }
 

@@ -59,7 +59,7 @@ func (d diskSnapshots) erasures(context.Context) (string, error) {
 func (d diskSnapshots) Snapshot(_ context.Context, key string) ([]byte, error) {
 	data, err := d.store.Get(d.stream.name, key)
 	if err != nil {
-		d.stream.rt.cfg.Logger.Warn("cannot read entity snapshot, replaying all events", "stream", d.stream.name, "error", err)
+		d.stream.rt.cfg.Logger.Warn("cannot read entity snapshot, replaying all events", "stream", d.stream.name, "err", err)
 	}
 	return data, nil
 }

@@ -90,9 +90,9 @@ func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 	case notice.Rewound:
 		return slog.LevelWarn, "Redis may be missing archived records, groups will read them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
 	case notice.Drained:
-		return slog.LevelDebug, "consumer drained its pending records", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+		return slog.LevelDebug, "consumer drained its pending records", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Member, "records", e.Records}
 	case notice.Reclaimed:
-		return slog.LevelInfo, "claimed pending records of inactive consumers", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+		return slog.LevelInfo, "claimed pending records of inactive consumers", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Member, "records", e.Records}
 	case notice.HandlerFailed:
 		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
 	case notice.DeadLettered:

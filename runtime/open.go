@@ -170,7 +170,7 @@ func (s *Stream) expireAtOpen(ctx context.Context) {
 	defer cancel()
 	for _, stream := range []*Stream{s, s.Dead()} {
 		if err := stream.restoreAndExpire(ctx, s.cfg.Expire); err != nil {
-			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "error", err)
+			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "err", err)
 		}
 	}
 }

@@ -182,7 +182,7 @@ func (w *writer) receiveAnnounced() error {
 	case !isRejection(err):
 		return err
 	default:
-		w.p.cfg.Logger.Warn("announcement rejected", "stream", w.p.name, "error", err)
+		w.p.cfg.Logger.Warn("announcement rejected", "stream", w.p.name, "err", err)
 	}
 	return nil
 }

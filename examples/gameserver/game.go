@@ -110,7 +110,7 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 func (g *game) announce(ctx context.Context, name string, written ...event) {
 	for _, e := range written {
 		if _, err := g.rt.Publish(ctx, "codemojex", e.public(name)); err != nil {
-			slog.WarnContext(ctx, "publishing an announcement failed", "round", name, "error", err)
+			slog.WarnContext(ctx, "publishing an announcement failed", "round", name, "err", err)
 		}
 	}
 }

@@ -163,7 +163,7 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
 		// Other errors can quote a record, and thus a secret, so they are not sent to the client.
-		slog.WarnContext(r.Context(), "request failed", "path", r.URL.Path, "error", err)
+		slog.WarnContext(r.Context(), "request failed", "path", r.URL.Path, "err", err)
 		http.Error(w, "the event log is unavailable; retry the request", http.StatusServiceUnavailable)
 	}
 }

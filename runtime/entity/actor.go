@@ -84,7 +84,7 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 
 func (e *entity[S, E]) reportPanic(key string, err error) {
 	e.panicErr = err
-	e.log.Logger().Error("entity panicked, restarting", "stream", e.log.Name(), "key", key, "error", err, supervise.StackAttr(err))
+	e.log.Logger().Error("entity panicked, restarting", "stream", e.log.Name(), "key", key, "err", err, supervise.StackAttr(err))
 }
 
 // serve runs the turn's commands and appends their events, retrying after conflicts. The returned

@@ -100,7 +100,7 @@ func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		h.log.Logger().Warn("cannot store entity snapshot", "stream", h.log.Name(), "key", h.key, "error", err)
+		h.log.Logger().Warn("cannot store entity snapshot", "stream", h.log.Name(), "key", h.key, "err", err)
 	}
 	h.snapshotAt = h.count
 }

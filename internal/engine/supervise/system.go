@@ -146,7 +146,7 @@ func (c *Component) setState(ctx context.Context, state notice.State, err error)
 	}
 	attrs := []any{"component", c.path}
 	if err != nil {
-		attrs = append(attrs, "error", err, StackAttr(err))
+		attrs = append(attrs, "err", err, StackAttr(err))
 	}
 	c.system.log(levelOf(before, state), "component "+state.String(), attrs...)
 	c.system.emit(notice.StateChanged{Component: c.path, State: state, Err: err})
@@ -174,6 +174,6 @@ func (s *System) log(level slog.Level, msg string, attrs ...any) {
 
 func (s *System) emit(e notice.Notice) {
 	if err := Catch(func() error { s.cfg.Observer.Emit(e); return nil }); err != nil {
-		s.log(slog.LevelError, "observer panicked", "notice", e, "error", err)
+		s.log(slog.LevelError, "observer panicked", "notice", e, "err", err)
 	}
 }
