@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -315,6 +316,9 @@ func (e *lineError) Error() string {
 		text += fmt.Sprintf(" (all earlier lines were appended, and so were these later lines: %s)", lineRanges(e.appendedAfter))
 	case e.line > 1:
 		text += " (all earlier lines were appended)"
+	}
+	if errors.As(e.err, new(*json.SyntaxError)) {
+		remedy = `write one JSON value per line, such as {"total":12.5}`
 	}
 	if uncertain, ok := errors.AsType[*evtlog.UncertainError](e.err); ok {
 		remedy = fmt.Sprintf(`run "evtlog replay %s --from %s --to %s" to check whether this line was appended`, uncertain.Stream, uncertain.ID, uncertain.ID)

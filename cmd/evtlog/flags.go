@@ -115,7 +115,7 @@ func requireYes(cmd *cobra.Command, effect string) {
 func parseWindow(w *evtlog.Window, from, to string) error {
 	ends, err := timearg.Window(from, to, time.Now())
 	if err != nil {
-		return err
+		return fmt.Errorf("--%w", err) // the message begins with "from" or "to"
 	}
 	w.After, w.To = ends.After, ends.To
 	return w.Check()

@@ -104,6 +104,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	res, err := direct.Do(req)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		failed.URL = redact.URLs(failed.URL) // net/http keeps the user name, which may be a token
+		err = &requestError{server: c.name, err: failed}
 	}
 	if err != nil {
 		return res, err
@@ -113,8 +114,27 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	}
 	defer res.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(res.Body, 1<<20))
-	return nil, &statusError{c.name, res.StatusCode, reply{res.Header, body}}
+	failure := &statusError{status: res.StatusCode, reply: reply{res.Header, body}}
+	if c.transport == nil {
+		failure.server = c.name
+	}
+	return nil, failure
 }
+
+// requestError reports a request that got no response. Its message names the server instead of the
+// request's URL, which the user has not typed.
+type requestError struct {
+	server string
+	err    *url.Error
+}
+
+// Error implements error.
+func (e *requestError) Error() string {
+	return fmt.Sprintf("request to %s failed: %v", e.server, e.err.Err)
+}
+
+// Unwrap returns the error of the HTTP client.
+func (e *requestError) Unwrap() error { return e.err }
 
 type reply struct {
 	header http.Header
@@ -151,6 +171,7 @@ func (r reply) nextOffset() (evtid.ID, error) {
 func formatOffset(id evtid.ID) string { return cmp.Or(id.String(), "-1") }
 
 type statusError struct {
+	// server is empty for the admin socket, whose users need not know that it speaks HTTP.
 	server string
 	status int
 	reply
@@ -158,7 +179,10 @@ type statusError struct {
 
 // Error implements error.
 func (e *statusError) Error() string {
-	text := fmt.Sprintf("%s replied %d %s: %.500s", e.server, e.status, http.StatusText(e.status), bytes.TrimSpace(e.body))
+	text := cmp.Or(fmt.Sprintf("%.500s", bytes.TrimSpace(e.body)), http.StatusText(e.status))
+	if e.server != "" {
+		text = fmt.Sprintf("%s replied %d %s: %.500s", e.server, e.status, http.StatusText(e.status), bytes.TrimSpace(e.body))
+	}
 	cause, _, _ := strings.Cut(text, "; ")
 	switch e.status { // the server's remedies for these statuses name HTTP headers
 	case http.StatusUnauthorized:
