@@ -55,6 +55,8 @@ export default defineConfig({
   title: "evtlog",
   description: "A durable event log and actor runtime for Go, built on Redis Streams",
   rewrites: sitePath,
+  // Text diagrams need lines that touch.
+  head: [["style", {}, ".language-text { --vp-code-line-height: 1.2 }"]],
   markdown: {
     anchor: { slugify: slug },
     attrs: { disable: true }, // braces are ordinary text, as in emq:{shop}
