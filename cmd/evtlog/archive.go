@@ -166,7 +166,7 @@ func (a *app) showVerified(views []verifyView, errs []error) error {
 		if errors.Is(errs[i], archive.ErrCorrupt) {
 			v.Damage = state
 		}
-		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%s in %s, %d repaired: %s", quantity(v.Records, "record"), quantity(v.Blocks, "block"), v.Repaired, state)})
+		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%s in %s (not counting the bucket), %d repaired: %s", quantity(v.Records, "record"), quantity(v.Blocks, "block"), v.Repaired, state)})
 	}
 	return errors.Join(a.printObject(views, rows), errors.Join(errs...))
 }

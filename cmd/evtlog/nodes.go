@@ -345,7 +345,7 @@ func (a *app) showStatus(nodes []nodeStatus) error {
 		for _, v := range views {
 			v.writeRows(w)
 		}
-		fmt.Fprintln(w, "\nSTREAM\tRECORDS\tWATERMARK\tDROPPED UP TO")
+		fmt.Fprintln(w, "\nSTREAM\tRECORDS ON NODES\tWATERMARK\tDROPPED UP TO")
 		for _, s := range withoutPositions(cluster.Streams) {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", s.Name, s.Records, idAndTime(s.Watermark), idAndTime(s.Floor.Dropped))
 		}

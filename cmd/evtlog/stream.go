@@ -41,7 +41,7 @@ number of archived records.`,
 				return err
 			}
 			views := mapSlice(streams, viewStream)
-			err = a.printList(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
+			err = a.printList(views, "STREAM\tIN REDIS\tNEWEST IN REDIS\tGROUPS", func(w io.Writer) {
 				for _, v := range views {
 					fmt.Fprintf(w, "%s\t%d\t%s\t%d\n", v.Stream, v.RedisRecords, idAndTime(v.Newest), v.Groups)
 				}

@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -130,7 +131,11 @@ type requestError struct {
 
 // Error implements error.
 func (e *requestError) Error() string {
-	return fmt.Sprintf("request to %s failed: %v", e.server, e.err.Err)
+	text := fmt.Sprintf("request to %s failed: %v", e.server, e.err.Err)
+	if errors.As(e.err, new(x509.UnknownAuthorityError)) {
+		text += "; add the authority to the system's certificates, or on Linux set $SSL_CERT_FILE to its PEM file"
+	}
+	return text
 }
 
 // Unwrap returns the error of the HTTP client.

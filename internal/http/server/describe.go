@@ -175,7 +175,11 @@ func (s *Server) Describe() string {
 	first := s.cfg.Streams[0]
 	first.Name = exampleName(first.Name)
 	if !first.ReadOnly {
-		b.add("append", `curl -d '{"hello":"world"}' %s/%s`, s.URL(), first.Name)
+		curl := "curl"
+		if s.cfg.HTTP.Tokens != "" {
+			curl += ` -H "Authorization: Bearer $EVTLOG_TOKEN"`
+		}
+		b.add("append", `%s -d '{"hello":"world"}' %s/%s`, curl, s.URL(), first.Name)
 	}
 	b.add("read", "evtlog replay %s --server %s", first.Name, s.URL())
 	if s.directory != nil {
