@@ -23,7 +23,7 @@ func TestBackupWarnsOfStreamInSeparateArchive(t *testing.T) {
 		t.Helper()
 		copied := filepath.Join(t.TempDir(), "backup")
 		code, _, stderr := cli(t, "", "backup", "--data", dir, "--to", copied)
-		warnsOnce := strings.Contains(stderr, "shop/audit is not included") && strings.Count(stderr, "shop/audit") == 1
+		warnsOnce := strings.Contains(stderr, "shop/audit was opened with a separate archive") && strings.Count(stderr, "shop/audit") == 1
 		if code != exitFailed || !warnsOnce {
 			t.Errorf("%s: exit %d: %s", state, code, stderr)
 		}
@@ -40,4 +40,17 @@ func TestBackupWarnsOfStreamInSeparateArchive(t *testing.T) {
 	if code != exitFailed || !strings.Contains(stderr, "separate archives") || strings.Contains(stderr, "shop/audit") {
 		t.Errorf("a client that may not see the stream: exit %d: %s", code, stderr)
 	}
+}
+
+func TestBackupAndRestoreWarnOfStreamThatMovedToSeparateArchive(t *testing.T) {
+	t.Parallel()
+	dir, copied := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	appendAndUpload(t, dir, 0, 2)
+	rt := startProgram(t, dir, "")
+	_, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: "shop/orders", Archive: evtlogtest.NewArchive()})
+	noError(t, err)
+	noError(t, rt.Stop(wait.Context(t)))
+
+	wantExit(t, exitFailed, "separate archive", "", "backup", "--data", dir, "--to", copied)
+	wantExit(t, exitOK, "separate archive", "", "restore", "--from", dir, "--data", t.TempDir(), "--yes")
 }

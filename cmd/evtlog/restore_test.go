@@ -93,3 +93,21 @@ func TestABackupThatLacksRecordsIsKeptAndFails(t *testing.T) {
 	wantExit(t, exitFailed, "shop/unserved: some records up to", "", "backup", "--data", dir, "--to", backup)
 	wantNumbers(t, 2, "--data", backup)
 }
+
+func TestDamagedBackupDoesNotBlockRestoreFromIntactBackup(t *testing.T) {
+	t.Parallel()
+	dir, target, damaged := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	appendAndUpload(t, dir, 0, 2)
+	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", damaged)
+	segment := filepath.Join(damaged, "history", "shop", "orders", "ffffffffffffffff.parquet")
+	data, err := os.ReadFile(segment)
+	noError(t, err)
+	data[20] ^= 1 // in the first row group
+	noError(t, os.WriteFile(segment, data, 0o600))
+
+	o := operator{t, []string{"--data", target}}
+	o.run("restore --yes --from "+damaged, false, "use another backup")
+	o.run("restore --dry-run --from "+dir, true, "nothing was changed")
+	o.run("restore --yes --from "+dir, true, "shop/orders")
+	wantNumbers(t, 2, "--data", target)
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
+	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -164,12 +165,30 @@ func (c *streamCopy) copyObjects(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("bucket %s: %w", c.src.Bucket, err)
 		}
+		if err := verifySegment(s.Name, data); err != nil {
+			return fmt.Errorf("bucket %s: %w", c.src.Bucket, err)
+		}
 		if err := to.Put(ctx, objectstore.Object{Name: s.Name}, data); err != nil {
 			return fmt.Errorf("bucket %s: %w", c.dst.Bucket, err)
 		}
 		tier.Progress(ctx, fmt.Sprintf("copied %s (%d of %d)", s.Name, i+1, len(c.missing)))
 	}
 	return c.checkCopiedObjects(ctx)
+}
+
+// verifySegment checks a segment before it is copied. A copy never overwrites an object, so a
+// damaged segment in the target would also block a later restore from an intact backup.
+func verifySegment(name string, data []byte) error {
+	s, err := openFetched(name, data)
+	if err != nil {
+		return err
+	}
+	return s.Verify(segment.Query{To: evtid.Max})
+}
+
+// openFetched opens a segment that is completely in memory.
+func openFetched(name string, data []byte) (*segment.File, error) {
+	return segment.Open(name, int64(len(data)), func(offset, n int64) ([]byte, error) { return data[offset:][:n], nil })
 }
 
 // checkCopiedObjects verifies that the target's bucket is now contiguous, because restoreBucket

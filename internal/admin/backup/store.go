@@ -260,7 +260,7 @@ func (b bucketReader) fetch(ctx context.Context, o objectstore.Object, deleted e
 	if deleted.IsZero() {
 		return data, nil
 	}
-	s, err := segment.Open(o.Name, int64(len(data)), func(offset, n int64) ([]byte, error) { return data[offset:][:n], nil })
+	s, err := openFetched(o.Name, data)
 	if err != nil {
 		return nil, err
 	}

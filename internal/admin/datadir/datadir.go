@@ -127,7 +127,7 @@ func (d Dir) readSettings() (settings, error) {
 		err = errors.New(`the fields "format", "archive", "redis" and "bucket" are required`)
 	}
 	if err != nil {
-		return settings{}, fmt.Errorf("%s is damaged: %w; repair the file, or remove it and %s", d.Settings(), err, d.restoreHint())
+		return settings{}, fmt.Errorf("%s is damaged: %w; repair the file, or unless this directory is a backup, remove the file and %s", d.Settings(), err, d.restoreHint())
 	}
 	return s, nil
 }

@@ -27,34 +27,31 @@ type ExternalStream struct {
 	marker string
 }
 
-// BackupWarning explains why a backup of the directory omits the stream.
+// BackupWarning explains why a backup of the directory may lack the stream's records.
 func (s ExternalStream) BackupWarning() string {
-	return fmt.Sprintf("stream %s is not included because it is stored in a separate archive; "+
-		"back up that archive too (if the stream no longer exists, remove %s from the data directory)", s.Name, s.marker)
+	return fmt.Sprintf("stream %s was opened with a separate archive, which is not included; "+
+		"back up that archive too (if all of the stream's records are in the data directory, remove its file %s)", s.Name, s.marker)
 }
 
-// ExternalStreams returns the marked streams, whether or not they are open. It leaves out a stream
-// with records in the directory's archive, because that stream's archive only wraps the directory's.
-func (d *Directory) ExternalStreams(ctx context.Context) ([]ExternalStream, error) {
+// ExternalStreams returns the marked streams, whether or not they are open. The directory's archive
+// may contain some of their records, for example from before a stream moved to its own archive.
+func (d *Directory) ExternalStreams() ([]ExternalStream, error) {
 	entries, err := os.ReadDir(filepath.Join(string(d.dir), externalFolder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	var streams []ExternalStream
 	for _, entry := range entries {
+		if strings.HasPrefix(entry.Name(), ".") { // left by a file manager
+			continue
+		}
 		marker := filepath.Join(externalFolder, entry.Name())
 		content, err := os.ReadFile(filepath.Join(string(d.dir), marker))
 		if err != nil {
 			return nil, err
 		}
 		name := evtlog.StreamName(strings.TrimSuffix(string(content), "\n"))
-		watermark, err := d.file.Watermark(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		if watermark.IsZero() {
-			streams = append(streams, ExternalStream{Name: name, marker: marker})
-		}
+		streams = append(streams, ExternalStream{Name: name, marker: marker})
 	}
 	return streams, nil
 }

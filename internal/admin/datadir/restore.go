@@ -25,16 +25,18 @@ func FinishBackup(dir Dir) error {
 	return errors.Join(err, d.file.Close())
 }
 
+// DamagedBackupRemedy is the advice in errors about a damaged backup.
+const DamagedBackupRemedy = "use another backup"
+
 // OpenBackup opens dir for reading, as the source of a restore. Unlike the errors of [Open], its
 // errors about a damaged or missing archive file do not suggest restoring dir itself.
 func OpenBackup(ctx context.Context, dir Dir) (*Directory, error) {
-	const remedy = "use another backup"
 	d, err := Open(ctx, dir, Options{Purpose: Read})
 	if damage, ok := errors.AsType[*filestore.CorruptError](err); ok {
-		return nil, filestore.WithRemedy(damage, remedy)
+		return nil, filestore.WithRemedy(damage, DamagedBackupRemedy)
 	}
 	if lost, ok := errors.AsType[*needsRestoreError](err); ok {
-		return nil, fmt.Errorf("cannot open backup %q: %s; %s", dir, lost.reason, remedy)
+		return nil, fmt.Errorf("cannot open backup %q: %s; %s", dir, lost.reason, DamagedBackupRemedy)
 	}
 	return d, err
 }

@@ -79,10 +79,9 @@ func (a *API) checkBucketOfBackup(file *filestore.Store, permission operation.Pe
 // may access. It returns a message for each stream that could not be archived completely.
 func (a *API) flush(ctx context.Context, file *filestore.Store, permission operation.Permission) (omissions []string) {
 	streams, omissions := a.findEnds(ctx, file, permission)
-	causes := a.flushStreams(ctx, file, streams)
-	external, warnings := a.externalStreams(ctx, permission) // after the flush, which may archive a stream's first records
+	external, warnings := a.externalStreams(permission)
 	omissions = append(omissions, warnings...)
-	for i, cause := range causes {
+	for i, cause := range a.flushStreams(ctx, file, streams) {
 		if slices.Contains(external, streams[i].name) {
 			continue
 		}
@@ -101,11 +100,11 @@ func (a *API) flush(ctx context.Context, file *filestore.Store, permission opera
 
 // externalStreams returns the streams that a program stores outside the data directory's archive,
 // with a warning for each. The warnings name only the streams that permission may access.
-func (a *API) externalStreams(ctx context.Context, permission operation.Permission) (names []evtlog.StreamName, warnings []string) {
+func (a *API) externalStreams(permission operation.Permission) (names []evtlog.StreamName, warnings []string) {
 	if a.cfg.Directory == nil {
 		return nil, nil
 	}
-	streams, err := a.cfg.Directory.ExternalStreams(ctx)
+	streams, err := a.cfg.Directory.ExternalStreams()
 	if err != nil {
 		return nil, []string{fmt.Sprintf("cannot list the streams that are stored in separate archives: %v", err)}
 	}
