@@ -273,7 +273,7 @@ func (h *Handler) checkRequest(r *http.Request, access Access) (evtlog.StreamNam
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery) // URL.Query would drop a malformed parameter
 	if err != nil {
-		return "", nil, badRequest("invalid query string: %w; percent-encode the parameter values", err)
+		return "", nil, badRequest("invalid query string: %w; use percent-encoding for the parameter values", err)
 	}
 	if err := checkParameters(query, access); err != nil {
 		return "", nil, err

@@ -81,7 +81,17 @@ func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
 	if err := g.restore(ctx); err != nil {
 		return nil, err
 	}
-	return g.stream.redis.Group(g.name).Members(ctx)
+	members, err = g.stream.redis.Group(g.name).Members(ctx)
+	return members, g.explainMissing(err)
+}
+
+// explainMissing replaces the Redis reply about an unknown group, which names commands and keys that
+// the caller has not used. It returns any other err unchanged.
+func (g *Group) explainMissing(err error) error {
+	if !errors.Is(err, evtlog.ErrNoGroup) {
+		return err
+	}
+	return fmt.Errorf("%w: %q in stream %s; check the name, or start a consumer to create the group", evtlog.ErrNoGroup, g.name, g.stream.name)
 }
 
 // RemoveMember removes the stopped consumer named member from the group, transfers its pending
@@ -128,7 +138,8 @@ func (g *Group) Resume(ctx context.Context) error {
 }
 
 func (g *Group) setPaused(ctx context.Context, paused bool) error {
-	return g.change(ctx, func() error { return g.stream.redis.Group(g.name).SetPaused(ctx, paused) })
+	err := g.change(ctx, func() error { return g.stream.redis.Group(g.name).SetPaused(ctx, paused) })
+	return g.explainMissing(err)
 }
 
 // syncPause makes the consumers read the group's paused state immediately.

@@ -47,8 +47,8 @@ print the new IDs in order. evtlog removes the whitespace between JSON tokens, a
 stores the event in the record's "data" field. If a line is rejected, the command stops
 and reports the line number. Earlier lines remain in the stream.
 
-To import a file, redirect standard input. If you also redirect standard output, the
-terminal shows the progress of the import instead of the IDs.
+To import a file, redirect standard input. If you also redirect standard output to a
+file, the terminal shows the progress of the import instead of the IDs.
 
 With --records, each line is a complete record as printed by "evtlog replay". Use this
 flag to copy a stream (the copies receive new IDs), or to write plain Redis fields with
@@ -130,7 +130,7 @@ type importProgress struct {
 // on the terminal. The caller must call stop.
 func (a *app) startImportProgress() *importProgress {
 	out := a.stderr
-	if isTerminal(a.stdin) || isTerminal(a.stdout) {
+	if isTerminal(a.stdin) || isTerminal(a.stdout) || isPipe(a.stdout) {
 		out = io.Discard
 	}
 	p := &importProgress{progress: startProgress(out)}
@@ -141,6 +141,16 @@ func (a *app) startImportProgress() *importProgress {
 		}
 	}
 	return p
+}
+
+// isPipe reports whether w leads to another program, which may print to the same terminal.
+func isPipe(w io.Writer) bool {
+	file, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := file.Stat()
+	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
 // add counts a batch that has been appended.
@@ -321,7 +331,7 @@ func (e *lineError) Error() string {
 		remedy = `write one JSON value per line, such as {"total":12.5}`
 	}
 	if uncertain, ok := errors.AsType[*evtlog.UncertainError](e.err); ok {
-		remedy = fmt.Sprintf(`run "evtlog replay %s --from %s --to %s" to check whether this line was appended`, uncertain.Stream, uncertain.ID, uncertain.ID)
+		remedy = fmt.Sprintf(`run "evtlog replay %s --from %s" before you retry, because this line and later lines may have been appended`, uncertain.Stream, uncertain.ID)
 	}
 	if remedy != "" {
 		text += remedySeparator + remedy

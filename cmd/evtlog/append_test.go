@@ -18,7 +18,7 @@ func TestLineErrorListsAppendedLines(t *testing.T) {
 	open := &evtlog.UncertainError{Stream: "q/s", ID: id, Err: io.EOF}
 	receipts := []evtlog.Receipt{{ID: id}, {ID: id, Err: open}, {ID: id}, {ID: id}, {ID: id}}
 	e := &lineError{line: 3, err: open, appendedAfter: appendedLines(batch, receipts)}
-	for _, want := range []string{"line 3: ", " (all earlier lines were appended, and so were these later lines: 4, 7-9); ", "evtlog replay q/s --from " + id.String() + " --to " + id.String()} {
+	for _, want := range []string{"line 3: ", " (all earlier lines were appended, and so were these later lines: 4, 7-9); ", "evtlog replay q/s --from " + id.String() + `" before you retry`, "later lines may have been appended"} {
 		if !strings.Contains(e.Error(), want) {
 			t.Errorf("%q does not say %q", e.Error(), want)
 		}

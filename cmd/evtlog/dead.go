@@ -181,7 +181,7 @@ func (a *app) deadActionCommand(use, short, long string, newOperation func(selec
 		},
 	}
 	a.addSelectionFlags(cmd, &selection)
-	addConfirmFlags(cmd, &yes, "closes the selected dead letters")
+	addConfirmFlags(cmd, &yes, "will "+use+" the selected dead letters")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }

@@ -201,7 +201,7 @@ func TestSocketObeysTheServersConfiguration(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	serveData(t, dir, []string{`EVTLOG_STREAMS=[{name: hr/pay, read_only: true}, {name: "old/*", read_only: true}, {name: "new/*"}]`, "EVTLOG_MAX_STREAMS=1"})
-	wantExit(t, exitFailed, "405", "1", "append", "hr/pay", "--data", dir)
+	wantExit(t, exitFailed, "stream is read-only", "1", "append", "hr/pay", "--data", dir)
 	wantExit(t, exitNotFound, "read_only", "1", "append", "old/a", "--data", dir)
 	wantExit(t, exitOK, "EVT", "1", "append", "new/a", "--data", dir)
 	wantExit(t, exitUsage, "max_streams", "1", "append", "new/b", "--data", dir)

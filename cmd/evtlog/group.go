@@ -357,7 +357,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:        "delete",
-		SuggestFor: []string{"rm"},
+		SuggestFor: []string{"rm", "remove"},
 		Short:      "Delete a consumer group",
 		Long: `Delete a group's position and its list of pending records, and print the group's last
 state. The stream's records and dead letters are not affected.

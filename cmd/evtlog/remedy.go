@@ -1,8 +1,11 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/evtlog/evtlog/internal/codec/redact"
@@ -24,7 +27,11 @@ var (
 
 // printError prints err to standard error, without any credentials that its URLs contain.
 func (a *app) printError(err error) {
-	a.notify("evtlog: %s", redact.URLs(withFlagNames(err.Error(), err)))
+	text := withFlagNames(err.Error(), err)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && strings.Contains(failed.Path, remedySeparator) {
+		text = strings.ReplaceAll(text, " "+failed.Path, " "+strconv.Quote(failed.Path)) // keeps the path on one line
+	}
+	a.notify("evtlog: %s", redact.URLs(text))
 }
 
 // notify prints a message for the operator to standard error.

@@ -85,3 +85,17 @@ func failOnDefaultRedis(t *testing.T) (code int, stderr string) {
 	a.printError(err)
 	return exitCode(t.Context(), err), out.String()
 }
+
+func TestSemicolonInPathDoesNotStartRemedy(t *testing.T) {
+	t.Parallel()
+	wantExit(t, exitUsage, `open "p; q.yaml": no such file`, "", "serve", "--config", "p; q.yaml")
+}
+
+func TestUnknownGroupIsReportedWithoutRedisCommand(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	appendAndUpload(t, dir, 0, 1)
+	for _, command := range []string{"group pause shop/orders mial", "dead list shop/orders --group mial"} {
+		wantExit(t, exitNotFound, `"mial" in stream shop/orders`, "", append(strings.Fields(command), "--data", dir)...)
+	}
+}

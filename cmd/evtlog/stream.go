@@ -48,7 +48,7 @@ number of archived records.`,
 			})
 			isArchived := func(s operation.Stream) bool { return s.HasArchive || !s.Archived.IsZero() }
 			if a.output == "table" && slices.ContainsFunc(streams, isArchived) {
-				fmt.Fprintln(a.stderr, `IN REDIS is not the total: older records may be archived. See "evtlog stream info STREAM".`)
+				fmt.Fprintln(a.stderr, `IN REDIS is not the total: older records may be archived. The web console counts all tiers.`)
 			}
 			return err
 		},
@@ -199,7 +199,7 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:        "delete",
-		SuggestFor: []string{"rm"},
+		SuggestFor: []string{"rm", "remove"},
 		Short:      "Permanently delete a stream",
 		Long: `Delete a stream with its consumer groups and dead letters from Redis, the archive and
 the bucket. Unless you use --server or --data, specify the stream's archive and bucket.

@@ -11,7 +11,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log"
+	"os"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/runtime"
@@ -27,7 +27,8 @@ func main() {
 	dir := flag.String("data", "events", "data directory")
 	flag.Parse()
 	if err := run(context.Background(), *dir); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }
 

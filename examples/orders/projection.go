@@ -56,7 +56,7 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 		Ordered:       true,
 		Workers:       500,             // the maximum batch size
 		MaxDeliveries: -1,              // retry forever, so that a database outage skips no events
-		MinIdle:       5 * time.Second, // how soon the next process takes over after a crash
+		MinIdle:       5 * time.Second, // with your own Redis, the wait for a takeover after a crash
 	})
 	return err
 }

@@ -195,7 +195,7 @@ func (p process) readMethods(after, id, last evtlog.ID) map[string]func() string
 		"console, records":   func() string { return p.get(p.console + "/records" + query) },
 		"console, letters":   func() string { return p.get(p.console + "/dead" + query + "&group=failing") },
 		"console, record": func() string {
-			return strings.TrimPrefix(p.get(p.console+"/record"+query+"&id="+id.String()), "the record "+id.String())
+			return strings.TrimPrefix(p.get(p.console+"/record"+query+"&id="+id.String()), "record "+id.String()+" not found")
 		},
 	}
 }

@@ -3,6 +3,7 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
@@ -42,15 +43,32 @@ func serve(dir string, setup func(context.Context, *runtime.Runtime) error) (err
 	return nil
 }
 
+// serveHTTP serves requests until ctx ends, and then waits for the requests in progress.
+func serveHTTP(ctx context.Context, server *http.Server) error {
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	return server.Shutdown(stop)
+}
+
 func TestServeStopsTheRuntimeOnSIGTERM(t *testing.T) {
 	var stopped <-chan struct{}
-	err := serve(t.TempDir(), func(_ context.Context, rt *runtime.Runtime) error {
+	err := serve(t.TempDir(), func(ctx context.Context, rt *runtime.Runtime) error {
 		stopped = rt.Done()
 		self, err := os.FindProcess(os.Getpid())
 		if err != nil {
 			return err
 		}
-		return self.Signal(syscall.SIGTERM)
+		if err := self.Signal(syscall.SIGTERM); err != nil {
+			return err
+		}
+		return serveHTTP(ctx, &http.Server{Addr: "127.0.0.1:0"})
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func (c Config) validate() error {
 	}
 	for i, a := range c.Addresses {
 		if err := replicaapi.CheckHostPort(a); err != nil {
-			return fmt.Errorf("Addresses[%d]: %w", i, err)
+			return fmt.Errorf("invalid Addresses[%d]: %w", i, err)
 		}
 	}
 	if c.CallTimeout < 0 || c.Timeout < c.CallTimeout {

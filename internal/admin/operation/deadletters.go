@@ -204,7 +204,7 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 	}
 	switch {
 	case len(unseen) > 0:
-		return letters, fmt.Errorf(`dead letter %s %w in the selection; run "evtlog dead list %s --all" to see the IDs`, unseen[0], ErrNotFound, sel.Stream)
+		return letters, fmt.Errorf(`dead letter %s %w in the selection; use an ID from "evtlog dead list %s --all", which differs from the ID of the original record`, unseen[0], ErrNotFound, sel.Stream)
 	case matched:
 		return letters, nil
 	}

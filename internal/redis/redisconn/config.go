@@ -158,7 +158,7 @@ func parseURL(raw string) (endpoint, error) {
 	isValid := err == nil && u.Opaque == ""
 	if !isValid {
 		// url's own error quotes the whole URL, password included.
-		return endpoint{}, badURL("cannot parse the URL; percent-encode special characters in the password")
+		return endpoint{}, badURL("cannot parse the URL; use percent-encoding for special characters in the password")
 	}
 	var ep endpoint
 	switch u.Scheme {
@@ -178,7 +178,7 @@ func parseURL(raw string) (endpoint, error) {
 		return endpoint{}, err
 	}
 	if u.Fragment != "" {
-		return endpoint{}, badURL("must not contain a fragment; percent-encode '#' in the password")
+		return endpoint{}, badURL("must not contain a fragment; use percent-encoding for '#' in the password")
 	}
 	query := u.Query()
 	ep.caFile = query.Get("ca")
@@ -223,11 +223,11 @@ func checkParameters(u *url.URL, known ...string) error {
 	query, err := url.ParseQuery(u.RawQuery) // URL.Query would drop a malformed parameter
 	isValid := err == nil && !u.ForceQuery
 	if !isValid {
-		return badURL("cannot parse the query parameters; join them with &, and percent-encode special characters in the password")
+		return badURL("cannot parse the query parameters; join them with &, and use percent-encoding for special characters in the password")
 	}
 	for name, values := range query {
 		if !slices.Contains(known, name) {
-			return badURL("the only supported parameters are " + strings.Join(known, ", ") + "; percent-encode '?' in the password")
+			return badURL("the only supported parameters are " + strings.Join(known, ", ") + "; use percent-encoding for '?' in the password")
 		}
 		if len(values) > 1 || values[0] == "" {
 			return badURL("parameter " + name + " must have exactly one non-empty value")
@@ -291,7 +291,7 @@ func parseDB(s string) (int, error) {
 	}
 	db, err := strconv.ParseUint(s, 10, 31)
 	if err != nil {
-		return 0, badURL("the path must be a database number; percent-encode '/' in the password")
+		return 0, badURL("the path must be a database number; use percent-encoding for '/' in the password")
 	}
 	return int(db), nil
 }

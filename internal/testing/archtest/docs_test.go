@@ -21,7 +21,8 @@ func TestLinks(t *testing.T) {
 		if path.Ext(f.path) != ".md" {
 			continue
 		}
-		for _, m := range link.FindAllStringSubmatch(string(f.text), -1) {
+		prose := goBlock.ReplaceAllString(string(f.text), "") // a generic call looks like a link
+		for _, m := range link.FindAllStringSubmatch(prose, -1) {
 			if strings.Contains(m[1], "://") {
 				continue
 			}
