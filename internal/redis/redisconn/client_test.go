@@ -129,3 +129,34 @@ func TestReceivePings(t *testing.T) {
 		}
 	})
 }
+
+// cancellingConn cancels a context as soon as a reply has arrived.
+type cancellingConn struct {
+	net.Conn
+	cancel context.CancelFunc
+}
+
+func (c cancellingConn) Read(p []byte) (int, error) {
+	defer c.cancel()
+	return c.Conn.Read(p)
+}
+
+func TestDialReportsCancellationAfterLastReply(t *testing.T) {
+	t.Parallel()
+	type cancelKey struct{}
+	cfg := withLongTimeouts(redistest.Start(t).URL())
+	cfg.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		if cancel, ok := ctx.Value(cancelKey{}).(context.CancelFunc); ok {
+			return cancellingConn{conn, cancel}, err
+		}
+		return conn, err
+	}
+	c := openAt(t, cfg)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := c.Dial(context.WithValue(ctx, cancelKey{}, cancel), "k", "test")
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+}

@@ -188,6 +188,8 @@ func (c *Conn) doOptional(ctx context.Context, command string, args ...any) (any
 		return reply, nil
 	case err != nil:
 		return nil, err
+	case ctx.Err() != nil: // ctx closed the connection just after the reply
+		return nil, &ConnError{Op: c.Op, Addr: c.Addr, Err: context.Cause(ctx)}
 	}
 	return nil, c.err
 }
