@@ -287,6 +287,8 @@ func TestSnapshotsMoveToTheUsersRedis(t *testing.T) {
 	for _, replayed := range []int64{1000, 0} {
 		var c counters
 		c.rt, c.stream = start(t, dir, config(t, redis.URL()))
+		// Redis accepts a snapshot only if the stream exists, and the archiver's first cycle creates it.
+		check(t, c.stream.ArchiveAndTrim(wait.Context(t)))
 		check(t, c.startEntities(wait.Context(t)))
 		c.wantState(t, 1000, replayed)
 		check(t, c.rt.Stop(wait.Context(t)))
