@@ -151,6 +151,31 @@ type Rewound struct {
 	After, To evtid.ID
 }
 
+// RecoveryStarted is reported when this process begins to compare a stream in Redis with its archive,
+// because Redis may have lost data. Until the recovery ends, everything except plain appends waits.
+type RecoveryStarted struct {
+	// Stream is the name of the affected stream.
+	Stream evtlog.StreamName
+	// Reason says why the recovery is needed.
+	Reason string
+}
+
+// Recovered is reported when this process has finished a recovery, and the stream is ready again.
+type Recovered struct {
+	// Stream is the name of the affected stream.
+	Stream evtlog.StreamName
+	// Diverged is true if Redis had lost the stream or archived records, and was rolled back to the
+	// archive. Consumer groups then continue at their stored positions, which can cause redeliveries.
+	// It is false after a harmless restart.
+	Diverged bool
+	// Watermark is the ID of the newest archived record.
+	Watermark evtid.ID
+	// Undone is the number of unarchived records of atomic appends that were rolled back.
+	Undone int
+	// Took is the time since [RecoveryStarted].
+	Took time.Duration
+}
+
 // GroupRestored is reported when Redis has lost a consumer group or its latest position, and evtlog
 // has restored the position from the archive. The group receives its unfinished records again, as
 // well as all records after the restored position.
@@ -329,6 +354,8 @@ type ServerWarning struct {
 }
 
 func (Rewound) notice()            {}
+func (RecoveryStarted) notice()    {}
+func (Recovered) notice()          {}
 func (GroupRestored) notice()      {}
 func (PositionsNotStored) notice() {}
 func (GroupRepositioned) notice()  {}

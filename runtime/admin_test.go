@@ -338,7 +338,7 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 	// After small records, Redis also sends what fits into the buffers of the dropped connection.
 	for small, limit := range map[int]int{0: 8e6, 200: 60e6} {
 		srv, rt, _ := startWithStream(t, StreamConfig{})
-		log, value := rt.newStream(t.Context(), StreamConfig{Name: "q/other"}, nil), "x" // without components, so that only this test reads it
+		log, value := rt.newStream(t.Context(), StreamConfig{Name: "q/other"}, nil, nil), "x" // without components, so that only this test reads it
 		for n := range small + 100 {
 			if n == small {
 				value = strings.Repeat("x", 1e6)

@@ -96,6 +96,9 @@ func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.
 // sendAtomic submits an atomic append to the publisher. With Commit durability, it also waits for
 // the archive.
 func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publisher.Log) (id evtlog.ID, duplicate bool, err error) {
+	if err := s.prepareAppend(ctx, "append to"); err != nil {
+		return evtlog.ID{}, false, err
+	}
 	a.Window = s.idempotencyWindow()
 	id, duplicate, err = s.writer.AppendAtomic(ctx, a, log)
 	err = s.confirm(ctx, id, err)

@@ -253,6 +253,7 @@ func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 		began := time.Now()
 		err := rt.client.ArchiveRequests(ctx, func(name evtlog.StreamName) {
 			if s := rt.Stream(name); s != nil {
+				s.recovery.Request()
 				s.archiveSoon()
 			}
 		})

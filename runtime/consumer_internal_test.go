@@ -128,7 +128,7 @@ func TestWorstState(t *testing.T) {
 // The user's observer runs on the goroutines of the components, so its panic must not propagate.
 func TestObserverPanicIsContained(t *testing.T) {
 	var text strings.Builder
-	observer := withRecovery(slog.New(slog.NewTextHandler(&text, nil)), func(notice.Notice) { panic("of the program") })
+	observer := withoutPanics(slog.New(slog.NewTextHandler(&text, nil)), func(notice.Notice) { panic("of the program") })
 	observer(notice.Drained{Member: "n"})
 	if got := text.String(); !strings.Contains(got, "observer panicked") || !strings.Contains(got, "of the program") {
 		t.Errorf("logged %q", got)

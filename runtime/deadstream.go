@@ -31,7 +31,7 @@ func (s *Stream) newDeadStream() *deadStream {
 	// The actors of s expire the dead letters. Expire is copied only so that Consume can validate a
 	// group's delay.
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
-	log := s.rt.newStream(s.ended, cfg, s.node)
+	log := s.rt.newStream(s.ended, cfg, s.node, s)
 	log.prefix = s.prefix + "dead/"
 	log.holdsDeliveries = s.holdsDeliveries || s.rt.inProcess()
 	return &deadStream{

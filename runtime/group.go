@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime/internal/positions"
@@ -285,7 +286,7 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 func (s *Stream) newPositions() *positions.Keeper {
 	return positions.New(positions.Config{
 		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
-		ParseDeadLetter: recordOfLetter, Rewind: s.archiver.Rewind, InProcess: s.rt.inProcess(),
+		ParseDeadLetter: recordOfLetter, Recovery: func() *recovery.Recoverer { return s.recovery }, InProcess: s.rt.inProcess(),
 		Activity: &s.activity, Observer: s.rt.cfg.Observer,
 	})
 }
@@ -315,7 +316,7 @@ func (s *Stream) groups(ctx context.Context) ([]redislog.GroupInfo, error) {
 	if len(groups) > 0 || s.positions == nil {
 		return groups, nil
 	}
-	if err := s.positions.Restore(ctx, ""); err != nil {
+	if _, err := s.recovery.AwaitReadable(ctx); err != nil {
 		return nil, err
 	}
 	return s.redis.Groups(ctx)
@@ -326,7 +327,7 @@ func (g *Group) restore(ctx context.Context) error {
 	if g.stream.positions == nil {
 		return nil
 	}
-	return g.stream.positions.Restore(ctx, g.name)
+	return g.stream.positions.AwaitGroup(ctx, g.name)
 }
 
 var errUnconfirmed = errors.New("the change is not confirmed in the archive, and would be undone if Redis lost its data; run a process that opens the stream with its archive")
@@ -338,7 +339,7 @@ func (g *Group) change(ctx context.Context, apply func() error) error {
 	if s.positions != nil {
 		return s.positions.Change(ctx, g.name, apply)
 	}
-	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, g.name, apply)
+	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, s.recovery, apply)
 	if unconfirmed && err == nil {
 		s.rt.cfg.Observer.Emit(notice.PositionsNotStored{Stream: s.name, Group: g.name, Err: errUnconfirmed})
 	}

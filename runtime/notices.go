@@ -14,7 +14,7 @@ import (
 // rules of [notice.Observer] apply. A notice that is being emitted when stop returns may still
 // reach o.
 func (rt *Runtime) Observe(o notice.Observer) (stop func()) {
-	return rt.observers.add(withRecovery(rt.cfg.Logger, o))
+	return rt.observers.add(withoutPanics(rt.cfg.Logger, o))
 }
 
 // observers passes each notice to all observers.
@@ -51,7 +51,7 @@ func withLogging(log *slog.Logger, host host, next notice.Observer) notice.Obser
 		case notice.SecondWriter, notice.StateChanged, notice.Restarted:
 		default:
 			level, msg, attrs := logLine(e)
-			if _, rewound := e.(notice.Rewound); rewound && host != nil && host.Ephemeral() {
+			if isRecovery(e) && host != nil && host.Ephemeral() {
 				level = slog.LevelDebug // the in-process Redis is empty at every start
 			}
 			log.Log(context.Background(), level, msg, attrs...)
@@ -60,9 +60,17 @@ func withLogging(log *slog.Logger, host host, next notice.Observer) notice.Obser
 	}
 }
 
-// withRecovery returns an observer that recovers and logs a panic in next. Otherwise the panic
+func isRecovery(e notice.Notice) bool {
+	switch e.(type) {
+	case notice.RecoveryStarted, notice.Recovered:
+		return true
+	}
+	return false
+}
+
+// withoutPanics returns an observer that recovers and logs a panic in next. Otherwise the panic
 // would crash the component that emitted the notice, and the other observers would miss the notice.
-func withRecovery(log *slog.Logger, next notice.Observer) notice.Observer {
+func withoutPanics(log *slog.Logger, next notice.Observer) notice.Observer {
 	return func(e notice.Notice) {
 		defer func() {
 			if v := recover(); v != nil {
@@ -89,6 +97,14 @@ func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 		return slog.LevelError, msg, []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
 	case notice.Rewound:
 		return slog.LevelWarn, "Redis may be missing archived records, groups will read them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
+	case notice.RecoveryStarted:
+		return slog.LevelInfo, "recovery started", []any{"stream", e.Stream, "reason", e.Reason}
+	case notice.Recovered:
+		attrs = []any{"stream", e.Stream, "watermark", e.Watermark, "took", e.Took}
+		if e.Diverged {
+			return slog.LevelWarn, "recovery finished, stream restored from the archive", append(attrs, "undone", e.Undone)
+		}
+		return slog.LevelInfo, "recovery finished, Redis matches the archive", attrs
 	case notice.Drained:
 		return slog.LevelDebug, "consumer drained its pending records", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Member, "records", e.Records}
 	case notice.Reclaimed:

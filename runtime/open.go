@@ -34,7 +34,7 @@ import (
 // In a data directory, Open waits if an operator's command is appending to the stream or deleting
 // it.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
-	if cfg.Archive == nil {
+	if cfg.Archive == nil && !cfg.ExternalArchive {
 		cfg.Archive = rt.cfg.Archive
 	}
 	if err := cfg.Check(); err != nil {
@@ -57,7 +57,7 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	} else if err != nil {
 		return nil, configError("Name", cfg.Name, "the stream is already open in this runtime; use Runtime.Stream, or close the stream first")
 	}
-	s := rt.newStream(rt.ended, cfg, nodes[0])
+	s := rt.newStream(rt.ended, cfg, nodes[0], nil)
 	if err := s.open(ctx); err != nil {
 		s.end()
 		return nil, errors.Join(fmt.Errorf("cannot open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
@@ -69,9 +69,12 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 }
 
 // newStream creates a stream without starting its actors. The stream ends when parent does, unless
-// it is closed earlier.
-func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component) *Stream {
+// it is closed earlier. source is nil, except for the dead-letter stream of source.
+func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component, source *Stream) *Stream {
 	redis := rt.client.Log(cfg.Name)
+	if cfg.Archive != nil || cfg.ExternalArchive {
+		redis = rt.client.ArchivedLog(cfg.Name)
+	}
 	s := &Stream{
 		rt: rt, cfg: cfg, name: cfg.Name, role: cfg.role(), redis: redis,
 		streamArchive: streamArchive{archive: cfg.Archive},
@@ -85,13 +88,16 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	s.finalFlush = sync.OnceValue(s.archiveAfterStop)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
+		s.positions = s.newPositions()
+	}
+	s.recovery = s.newRecoverer(source)
+	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: s.firstUpload.Observer(rt.cfg.Observer), OnPublish: func() { s.positions.Notify() },
 			OnArchive: s.losses.Archived, Memory: s.archiverBudget(),
 		}, redis, cfg.Archive)
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
-		s.positions = s.newPositions()
 	}
 	return s
 }
@@ -99,6 +105,9 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 // open starts the stream's actors and registers the stream with the runtime.
 func (s *Stream) open(ctx context.Context) error {
 	if err := s.checkAdoption(ctx); err != nil {
+		return err
+	}
+	if err := s.checkSettings(ctx); err != nil {
 		return err
 	}
 	if s.archives() {
@@ -134,8 +143,11 @@ func (s *Stream) open(ctx context.Context) error {
 // backgroundActors returns the actors that Open starts after the publisher, in start order.
 func (s *Stream) backgroundActors(monitor *activity.Monitor) []supervise.Spec {
 	var specs []supervise.Spec
+	if s.archives() || s.cfg.ExternalArchive {
+		specs = append(specs, s.recovery.Spec())
+	}
 	if s.role == writerRole {
-		specs = slices.Concat(s.trimmers(), s.upkeepSpecs())
+		specs = slices.Concat(specs, s.trimmers(), s.upkeepSpecs())
 	}
 	specs = append(specs, monitor.Spec(), s.lossDetector())
 	if s.archive != nil {
@@ -183,9 +195,9 @@ func (s *Stream) restoreAndExpire(ctx context.Context, expire time.Duration) err
 	if !due {
 		return nil
 	}
-	// Expiry ends at the watermark published in Redis. If Redis is empty, Restore publishes it
+	// Expiry ends at the watermark published in Redis. If Redis is empty, recovery publishes it
 	// again.
-	if err := s.positions.Restore(ctx, ""); err != nil {
+	if _, err := s.recovery.AwaitReadable(ctx); err != nil {
 		return err
 	}
 	return s.tiers().Expire(ctx, expire)
@@ -401,8 +413,7 @@ func (a Admin) Create(ctx context.Context) error {
 	return nil
 }
 
-// create records the stream's existence in the archive by storing a snapshot of group positions,
-// which never expires.
+// create initialises the stream. With an archive, that stores its settings, which never expire.
 func (s *Stream) create(ctx context.Context) error {
 	if s.role != writerRole {
 		return evtlog.ErrReadOnlyStream
@@ -410,23 +421,8 @@ func (s *Stream) create(ctx context.Context) error {
 	if s.archive == nil {
 		return s.redis.Create(ctx)
 	}
-	marked, err := hasRecords(ctx, s.archive, s.name.Positions())
-	if err != nil {
-		return err
-	}
-	if !marked {
-		if err := s.positions.StoreUnchanged(ctx); err != nil {
-			return err
-		}
-	}
-	archived, err := hasRecords(ctx, s.archive, s.name)
-	if err != nil {
-		return err
-	}
-	if archived { // the archiver recreates such a stream if Redis has lost it
-		return nil
-	}
-	return s.redis.Create(ctx)
+	_, err := s.recovery.Await(ctx)
+	return err
 }
 
 // hasRecords reports whether an archive or its bucket has records of a stream.

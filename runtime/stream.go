@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
@@ -35,6 +36,10 @@ type Stream struct {
 	dead  func() *deadStream // creates the dead-letter stream on first use
 	ended context.Context    // done once the stream is closed
 	end   context.CancelFunc
+
+	recovery *recovery.Recoverer
+	// settingsStored is true once the stream is known to have the settings of this writer.
+	settingsStored atomic.Bool
 
 	streamActors
 	streamArchive
@@ -141,7 +146,7 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // up. If no record is archived or evicted for ten seconds, the error is [evtlog.ErrOutOfMemory],
 // and nothing was written.
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error) {
-	if err := s.checkWritable("append to"); err != nil {
+	if err := s.prepareAppend(ctx, "append to"); err != nil {
 		return evtid.ID{}, err
 	}
 	id, err := s.writer.Append(ctx, fields...)
@@ -156,7 +161,7 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID,
 // If a record is invalid, or the batch exceeds 64 MiB ([*evtlog.TooLargeError]), nothing is sent
 // and no receipts are returned.
 func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
-	if err := s.checkWritable("append to"); err != nil {
+	if err := s.prepareAppend(ctx, "append to"); err != nil {
 		return nil, err
 	}
 	receipts, err := s.writer.AppendBatch(ctx, records...)
@@ -172,7 +177,7 @@ func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]
 // [evtid.ValidBranded]. It defaults to the record's own ID. Announce returns the same errors as
 // [Stream.Append].
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error) {
-	if err := s.checkWritable("announce in"); err != nil {
+	if err := s.prepareAppend(ctx, "announce in"); err != nil {
 		return evtid.ID{}, err
 	}
 	return s.writer.Announce(ctx, event, fields...)

@@ -407,7 +407,8 @@ func (a *Archiver) CatchUpSpec() supervise.Spec {
 	}}
 }
 
-func (a *Archiver) notifyCatchUp() { a.catchUp.notify(groupsMayLag{}) }
+// NotifyCatchUp tells the catch-up actor that a group may have started lagging. It never blocks.
+func (a *Archiver) NotifyCatchUp() { a.catchUp.notify(groupsMayLag{}) }
 
 // notifier sends notifications to an actor, and coalesces them so that the mailbox contains at most
 // one. It is safe for concurrent use.

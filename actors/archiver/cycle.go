@@ -128,7 +128,7 @@ func (a *Archiver) syncWatermark(ctx context.Context) error {
 // groups back, so that they read the records in between from the archive. Rewind needs neither the
 // archiving lease nor a running actor.
 func (a *Archiver) Rewind(ctx context.Context, watermark evtid.ID) error {
-	defer a.notifyCatchUp()
+	defer a.NotifyCatchUp()
 	_, err := a.withOwnState().rewind(ctx, watermark)
 	return err
 }
@@ -147,7 +147,7 @@ func (a *Archiver) rewind(ctx context.Context, watermark evtid.ID) (published ev
 		if !knownDeleted {
 			a.cfg.Observer.Emit(notice.Rewound{Stream: a.cfg.Stream, After: r.After, To: r.To})
 		}
-		a.notifyCatchUp()
+		a.NotifyCatchUp()
 		a.cfg.OnPublish()
 	}
 	for _, group := range r.Skipped {
@@ -170,7 +170,7 @@ func (a *Archiver) trim(ctx context.Context, through evtid.ID) error {
 	a.trimFinder.Held = res.Held
 	if res.Removed > 0 {
 		a.cfg.Observer.Emit(notice.Trimmed{Stream: a.cfg.Stream, Through: res.Through, Removed: res.Removed})
-		a.notifyCatchUp()
+		a.NotifyCatchUp()
 	}
 	for _, s := range res.Skipped {
 		a.reportSkipped(s, "trimmed", false)

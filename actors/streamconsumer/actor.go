@@ -346,7 +346,7 @@ func (m *member) waitWhilePaused() error {
 		return nil
 	}
 	// The pause may only seem to have ended because Redis lost its data.
-	if err := m.cfg.Positions.Restore(m.ctx, m.cfg.Group); err != nil {
+	if err := m.cfg.Positions.AwaitGroup(m.ctx, m.cfg.Group); err != nil {
 		return err
 	}
 	return m.followRestoredPause()

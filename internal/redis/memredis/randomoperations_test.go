@@ -20,7 +20,7 @@ var operations = []struct {
 	weight int
 	run    func(*workload)
 }{
-	{6, (*workload).append}, {6, (*workload).appendAtomically}, {3, (*workload).restoreIdempotencyKeys},
+	{6, (*workload).append}, {6, (*workload).appendAtomically}, {5, (*workload).recoverStream},
 	{3, (*workload).readByKey}, {1, (*workload).readStream}, {1, (*workload).useSnapshots},
 	{5, (*workload).archive}, {4, (*workload).trim}, {2, (*workload).recoverFromForeignTrim}, {2, (*workload).erase},
 	{4, (*workload).createGroup}, {4, (*workload).administerGroup}, {2, (*workload).readGroup}, {9, (*workload).catchUp},
@@ -232,21 +232,6 @@ func (w *workload) lastID(key string) evtid.ID {
 	return evtid.ID{}
 }
 
-func (w *workload) restoreIdempotencyKeys() {
-	w.log.KeysRestored(w.ctx)
-	restore, _ := w.log.BeginKeyRestore(w.ctx, "", pick(w.Rand, time.Hour, 2*time.Hour))
-	if restore == nil {
-		return
-	}
-	for _, r := range w.archived {
-		restore.Add(w.ctx, r)
-	}
-	if w.oneIn(4) {
-		w.restartServer()
-	}
-	restore.Finish(w.ctx, w.watermark)
-}
-
 func (w *workload) readByKey() {
 	window := evtlog.Window{After: pick(w.Rand, evtid.ID{}, w.recentID()), To: evtid.Max, Limit: w.count(), Reverse: w.oneIn(2)}
 	w.log.KeyPage(w.ctx, w.key(), window, w.oneIn(4))
@@ -449,19 +434,40 @@ func (w *workload) redrive() {
 	}
 }
 
-func (w *workload) newStamp() redislog.PositionsVersion {
-	return redislog.PositionsVersion{ID: w.recentID(), Epoch: pick(w.Rand, "e", "f")}
+func (w *workload) state() redislog.State {
+	state, _ := w.log.State(w.ctx)
+	return state
+}
+
+// recoverStream runs the steps of a recovery, which a restart sometimes interrupts.
+func (w *workload) recoverStream() {
+	state, err := w.log.BeginEpoch(w.ctx, w.state(), redislog.Checking)
+	if err != nil {
+		return
+	}
+	if w.oneIn(10) {
+		w.restartServer()
+	}
+	if w.oneIn(3) {
+		state, _, _ = w.log.Diverge(w.ctx, state, w.watermark)
+		w.log.Undo(w.ctx, state, w.watermark)
+		for _, r := range w.archived[max(len(w.archived)-5, 0):] {
+			only := func(yield func(evtlog.Record, error) bool) { yield(r, nil) }
+			w.log.RestoreKeys(w.ctx, state, only, r.ID.Time().Add(-time.Hour))
+		}
+	}
+	w.log.FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})
 }
 
 func (w *workload) savePositions() {
-	current, _ := w.log.Positions(w.ctx, []string{"g", "h"})
+	current, _ := w.log.Positions(w.ctx, w.state(), []string{"g", "h"})
 	w.positions = current.Groups
-	w.log.SwapVersion(w.ctx, pick(w.Rand, current.Version, current.Version, w.newStamp()), w.newStamp())
+	w.log.SwapVersion(w.ctx, w.state(), pick(w.Rand, current.Version, current.Version, w.recentID()), w.recentID())
 }
 
 func (w *workload) restorePositions() {
-	r := redislog.Restore{Next: w.newStamp(), Published: w.watermark, Records: map[evtid.ID][]evtlog.Field{}}
-	r.Prev, _ = w.log.Group(w.group).PositionsVersion(w.ctx)
+	r := redislog.Restore{Next: w.recentID(), Records: map[evtid.ID][]evtlog.Field{}}
+	r.Prev, _ = w.log.PositionsVersion(w.ctx)
 	r.Erasures, _ = w.log.Erasures(w.ctx)
 	for _, record := range w.archived {
 		r.Records[record.ID] = record.Fields
@@ -474,7 +480,7 @@ func (w *workload) restorePositions() {
 	default:
 		r.Groups = w.positions
 	}
-	w.log.RestorePositions(w.ctx, r)
+	w.log.RestorePositions(w.ctx, w.state(), r)
 }
 
 func (w *workload) useLease() {

@@ -167,6 +167,7 @@ var rules = []rule{
 	{"TRYAGAIN", Backpressure, evtlog.ErrUnavailable, false, "try again when the slot migration has finished"},
 	{"ERR max number of clients reached", Backpressure, evtlog.ErrUnavailable, true, "raise maxclients or close other connections, and try again"},
 
+	{"RECOVERING", Transient, evtlog.ErrRecovering, false, "try again in a moment, or run evtlog doctor"}, // from evtlog's own scripts
 	{"LOADING", Transient, evtlog.ErrUnavailable, true, "try again in a moment"},
 	{"MASTERDOWN", Transient, evtlog.ErrUnavailable, true, "try again when the replica has reconnected to its primary"},
 	{"CLUSTERDOWN", Transient, evtlog.ErrUnavailable, true, "try again when the cluster has recovered"},

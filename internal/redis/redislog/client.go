@@ -118,6 +118,8 @@ func (e *FormatError) Unwrap() error { return evtlog.ErrForeignFormat }
 type Log struct {
 	client *Client
 	stream keyspace.StreamName
+	// archived is true for a handle from [Client.ArchivedLog].
+	archived bool
 	// largestEntry is the size of the largest entry read so far, or 0 before the first read.
 	largestEntry atomic.Int64
 	// summarySize is the size of the last reply for a [Summary].

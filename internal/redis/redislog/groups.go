@@ -123,6 +123,9 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 		if errors.Join(nameErr, positionErr) != nil {
 			return nil, protocolError("a group has no name or no position")
 		}
+		if name == MarkerGroup {
+			continue
+		}
 		id, err := idAtOrBelow(position)
 		if err != nil {
 			return nil, err

@@ -1,7 +1,9 @@
 package redislog
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -63,20 +65,11 @@ func (p Position) normalized() Position {
 	return p
 }
 
-// PositionsVersion is stored in Redis, and reveals whether Redis may have lost the groups'
-// positions.
-type PositionsVersion struct {
-	// ID identifies the newest snapshot of the positions. It is written to Redis before the
-	// snapshot is archived, so a lower ID in Redis means that Redis has lost writes.
-	ID evtid.ID
-	// Epoch is a random token that is renewed whenever Redis is compared with the archive. After a
-	// wipe, restart or failover, it is empty until that comparison has happened.
-	Epoch string
-}
-
 // GroupPositions is the result of [Log.Positions].
 type GroupPositions struct {
-	Version PositionsVersion
+	// Version identifies the newest snapshot of the positions. It is written to Redis before the
+	// snapshot is archived, so a lower version in Redis means that Redis has lost writes.
+	Version evtid.ID
 	// Published is the archive's watermark as published in Redis. A group's Read exceeds it only
 	// after a seek, or if the group was created at the end of the stream.
 	Published evtid.ID
@@ -88,11 +81,6 @@ type GroupPositions struct {
 	// Lagging is true if any group without a delay is lagging. Delayed groups are ignored, because
 	// they may lag permanently.
 	Lagging bool
-	// Checkpoint is used to detect trims by other clients. It is read together with the first page
-	// of positions.
-	Checkpoint Checkpoint
-	// InCatchUpStream maps each group to its position in its catch-up stream.
-	InCatchUpStream map[string]evtid.ID
 
 	// goals contains each group's position at its first page. The listing ends once it has passed
 	// that position, because it might never catch up with a group that keeps reading.
@@ -104,15 +92,16 @@ type GroupPositions struct {
 const rowsPerCall = 300
 
 // Positions reads the positions of all groups. stored names the groups in the archive's snapshot.
+// Like the other methods that take a State, it returns [evtlog.ErrRecovering] if that epoch has ended.
 //
 // Long lists of unfinished records are read in several pages. Each page reads the group's position
 // atomically with the next part of its list, so a record is omitted only if it was finished at that
 // moment, even if seeks or trims happen between pages.
-func (l *Log) Positions(ctx context.Context, stored []string) (GroupPositions, error) {
+func (l *Log) Positions(ctx context.Context, in State, stored []string) (GroupPositions, error) {
 	var p GroupPositions
 	var incomplete []string
 	for {
-		page, err := l.readPositions(ctx, stored, incomplete, p.Groups)
+		page, err := l.readPositions(ctx, in, stored, incomplete, p.Groups)
 		if err != nil {
 			return GroupPositions{}, err
 		}
@@ -142,9 +131,8 @@ type positionsPage struct {
 // positionPart is the position of a group, without the unfinished records of earlier pages.
 type positionPart struct {
 	Position
-	group           string
-	lagging         bool
-	inCatchUpStream evtid.ID
+	group   string
+	lagging bool
 	// fullRead is what Read would be if the page's lists had not been truncated.
 	fullRead evtid.ID
 }
@@ -155,7 +143,6 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 	for _, part := range page.parts {
 		earlier, continued := p.Groups[part.group]
 		if !continued {
-			p.InCatchUpStream[part.group] = part.inCatchUpStream
 			p.goals[part.group] = part.fullRead
 		}
 		p.Lagging = p.Lagging || part.lagging && part.DelayMS == 0
@@ -174,35 +161,32 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 
 // readPositions reads the given groups, or all if none is given. The lists of a given group begin
 // above its position in known.
-func (l *Log) readPositions(ctx context.Context, stored, groups []string, known map[string]Position) (positionsPage, error) {
+func (l *Log) readPositions(ctx context.Context, in State, stored, groups []string, known map[string]Position) (positionsPage, error) {
 	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive.groups, CheckpointKey(l.stream), DelaysKey(l.stream)}
-	cmd := eval(readPositionsScript, keys, l.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored))
+	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive.groups, DelaysKey(l.stream)}
+	args := []any{l.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored)}
 	for _, group := range stored {
-		cmd = append(cmd, group)
+		args = append(args, group)
 	}
 	for _, group := range groups {
 		from := known[group].Read.Next()
-		cmd = append(cmd, group, from.Entry(), from.String())
+		args = append(args, group, from.Entry(), from.String())
 	}
-	return query(ctx, l, "read positions", cmd, positionsPageOf)
+	return query(ctx, l, "read positions", l.evalIn(in, readPositionsScript, keys, args...), positionsPageOf)
 }
 
 func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
-	var published, checkpoint any
+	var version, published string
 	var groups []any
-	// The first two elements are the version, which versionOf decodes below.
-	if err := scan(reply, nil, nil, &published, &page.Lost, &page.Deleted, &groups, &checkpoint, &page.notReached); err != nil {
+	if err := scan(reply, &version, &published, &page.Lost, &page.Deleted, &groups, &page.notReached); err != nil {
 		return page, err
 	}
-	page.Version, err = versionOf(reply, nil)
+	page.Version, err = idAtOrBelow(version)
 	if err != nil {
 		return page, err
 	}
 	page.Published = publishedOf(published)
-	page.Checkpoint = checkpointOf(checkpoint)
 	page.Groups = map[string]Position{}
-	page.InCatchUpStream = map[string]evtid.ID{}
 	page.goals = map[string]evtid.ID{}
 	for _, group := range groups {
 		part, err := positionPartOf(group, page.Published)
@@ -222,11 +206,10 @@ func positionPartOf(reply any, published evtid.ID) (part positionPart, err error
 	if err := scan(reply, &part.group, &inLive, &inCatchUp, &part.Paused, &part.DelayMS, &limit, &catchUpPending, &livePending, &retried); err != nil {
 		return part, err
 	}
-	part.inCatchUpStream, err = idAtOrBelow(inCatchUp)
+	part.Read, err = idAtOrBelow(inCatchUp)
 	if err != nil {
 		return part, err
 	}
-	part.Read = part.inCatchUpStream
 	part.lagging = inLive == "" // the script omits the live position of a lagging group
 	if !part.lagging {
 		read, err := idAtOrBelow(inLive)
@@ -282,33 +265,40 @@ func (p *positionPart) addRetried(items []string, limit int) error {
 // cutAt lowers Read to the end of a truncated list, because later records may be unfinished too.
 func (p *positionPart) cutAt(last evtid.ID) { p.Read = evtid.Earlier(p.Read, last) }
 
-// versionOf decodes the version from the first two elements of a reply.
-func versionOf(reply any, _ error) (s PositionsVersion, err error) {
-	var id string
-	if err := scan(reply, &id, &s.Epoch); err != nil {
-		return s, err
-	}
-	s.ID, err = idAtOrBelow(id)
-	return s, err
+// PositionsVersion returns [GroupPositions.Version].
+func (l *Log) PositionsVersion(ctx context.Context) (version evtid.ID, err error) {
+	err = l.exec(ctx, "read the version of the positions of", command{"HGET", PositionsVersionKey(l.stream), "id"}, func(reply any) error {
+		text, _ := redis.String(reply, nil)
+		version, err = idAtOrBelow(cmp.Or(text, "0-0"))
+		return err
+	})
+	return version, err
 }
 
-// PositionsVersion reads the version of the positions. Its Epoch is also empty if this group has
-// disappeared without [Group.Delete].
-func (g *Group) PositionsVersion(ctx context.Context) (PositionsVersion, error) {
-	keys := []string{g.log.stream.Key(), PositionsVersionKey(g.log.stream), g.log.stream.CatchUpStream(g.name)}
-	return query(ctx, g.log, "read the version of the positions of", eval(checkVersionScript, keys, g.name), versionOf)
+// Lost reports whether the group has disappeared without [Group.Delete], which leaves its catch-up
+// stream behind.
+func (g *Group) Lost(ctx context.Context) (bool, error) {
+	_, err := g.LiveInfo(ctx)
+	if !errors.Is(err, evtlog.ErrNoGroup) {
+		return false, err
+	}
+	_, err = g.CatchUpInfo(ctx)
+	if errors.Is(err, evtlog.ErrNoGroup) || errors.Is(err, evtlog.ErrWrongType) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // SwapVersion replaces the version prev with next. ok is false if the version is no longer prev.
-func (l *Log) SwapVersion(ctx context.Context, prev, next PositionsVersion) (ok bool, err error) {
+func (l *Log) SwapVersion(ctx context.Context, in State, prev, next evtid.ID) (ok bool, err error) {
 	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream)}
-	cmd := eval(swapVersionScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
+	cmd := l.evalIn(in, swapVersionScript, keys, positionOf(prev), positionOf(next))
 	return query(ctx, l, "swap the version of the positions of", cmd, redis.Bool)
 }
 
-// ConfirmSnapshot records in Redis that the snapshot with the given version is archived.
-func (l *Log) ConfirmSnapshot(ctx context.Context, s PositionsVersion) error {
-	return l.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(l.stream), "stored", s.ID.String() + s.Epoch}, nil)
+// ConfirmSnapshot records in Redis that a snapshot, which was read in the given epoch, is archived.
+func (l *Log) ConfirmSnapshot(ctx context.Context, epoch string, version evtid.ID) error {
+	return l.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(l.stream), "stored", version.String() + epoch}, nil)
 }
 
 // ConfirmedSnapshot returns the ID of the last [Log.ConfirmSnapshot], or the zero ID if that had
@@ -336,10 +326,7 @@ func (l *Log) Erasures(ctx context.Context) (count string, err error) {
 // Restore is the request of [Log.RestorePositions].
 type Restore struct {
 	// The restore changes the version from Prev to Next.
-	Prev, Next PositionsVersion
-	// Published is a watermark that was published after the data loss. If the watermark in Redis is
-	// lower, Redis has lost data again.
-	Published evtid.ID
+	Prev, Next evtid.ID
 	// Erasures is the result of [Log.Erasures] before Records were read.
 	Erasures string
 	// Delete names the groups to remove.
@@ -356,30 +343,30 @@ type Restore struct {
 const restoredMember = "restored"
 
 // RestorePositions recreates groups at their stored positions. It changes nothing and returns false
-// if the version or the erasure count has changed, or if Redis has lost the watermark again.
-func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err error) {
+// if the version or the erasure count has changed.
+func (l *Log) RestorePositions(ctx context.Context, in State, r Restore) (ok bool, err error) {
 	redrive := l.redriveKeys("")
 	keys := []string{
-		l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream),
-		TrimMarkKey(l.stream), RewindMarkKey(l.stream), ErasuresKey(l.stream), redrive.groups, DelaysKey(l.stream),
+		l.stream.Key(), PositionsVersionKey(l.stream), PausedKey(l.stream),
+		TrimMarkKey(l.stream), ErasuresKey(l.stream), redrive.groups, DelaysKey(l.stream),
 	}
-	cmd := eval(restorePositionsScript, keys,
-		positionOf(r.Prev.ID), r.Prev.Epoch, positionOf(r.Next.ID), r.Next.Epoch,
-		textOf(r.Published), positionOf(r.Published), r.Erasures,
-		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive.queue, redrive.bodies, redriveSuffix, len(r.Delete))
+	args := []any{
+		positionOf(r.Prev), positionOf(r.Next), r.Erasures,
+		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive.queue, redrive.bodies, redriveSuffix, len(r.Delete),
+	}
 	for _, group := range r.Delete {
-		cmd = append(cmd, group)
+		args = append(args, group)
 	}
 	for group, at := range r.Postponed {
-		cmd = append(cmd, group, "", at.Paused, at.DelayMS, 0)
+		args = append(args, group, "", at.Paused, at.DelayMS, 0)
 	}
 	for group, at := range r.Groups {
-		cmd = append(cmd, group, positionOf(at.Read), at.Paused, at.DelayMS, len(at.Unfinished))
+		args = append(args, group, positionOf(at.Read), at.Paused, at.DelayMS, len(at.Unfinished))
 		for _, u := range at.Unfinished {
-			cmd = appendUnfinished(cmd, u, r.Records[u.ID])
+			args = appendUnfinished(args, u, r.Records[u.ID])
 		}
 	}
-	ok, err = query(ctx, l, "restore positions", cmd, redis.Bool)
+	ok, err = query(ctx, l, "restore positions", l.evalIn(in, restorePositionsScript, keys, args...), redis.Bool)
 	if err != nil {
 		return false, err
 	}
@@ -392,13 +379,13 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 	return true, nil
 }
 
-func appendUnfinished(cmd command, u Unfinished, fields []evtlog.Field) command {
+func appendUnfinished(args []any, u Unfinished, fields []evtlog.Field) []any {
 	if u.Member == "" {
 		u.Member = restoredMember
 	}
-	cmd = append(cmd, u.ID.Entry(), u.Member, u.Attempts, 2+2*len(fields), evtlog.IDField, u.ID.String())
+	args = append(args, u.ID.Entry(), u.Member, u.Attempts, 2+2*len(fields), evtlog.IDField, u.ID.String())
 	for _, f := range fields {
-		cmd = append(cmd, f.Name, f.Value)
+		args = append(args, f.Name, f.Value)
 	}
-	return cmd
+	return args
 }

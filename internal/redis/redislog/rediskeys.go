@@ -5,6 +5,15 @@ import "github.com/evtlog/evtlog/keyspace"
 // These functions name the Redis keys of evtlog's internal state. The names are part of the stored format and must not change.
 // Package keyspace names the keys that other Redis clients need.
 
+// EpochKey returns the key of the hash that holds the epoch and the [Settings] of an archived stream.
+func EpochKey(s keyspace.StreamName) string { return s.Prefix() + "epoch" }
+
+// CommittedKey returns the key of the one-entry stream whose ID is the published watermark. Readers block on it.
+func CommittedKey(s keyspace.StreamName) string { return s.Prefix() + "committed" }
+
+// UndoKey returns the key of the stream that describes the unarchived atomic appends, for [Log.Undo].
+func UndoKey(s keyspace.StreamName) string { return s.Prefix() + "undo" }
+
 // TrimMarkKey returns the key of the one-entry stream that records how far evtlog has trimmed.
 func TrimMarkKey(s keyspace.StreamName) string { return s.Prefix() + "trimmed" }
 
@@ -14,7 +23,7 @@ func RewindMarkKey(s keyspace.StreamName) string { return s.Prefix() + "rewound"
 // CheckpointKey returns the key of the JSON string that holds the [Checkpoint].
 func CheckpointKey(s keyspace.StreamName) string { return s.Prefix() + "checkpoint" }
 
-// PositionsVersionKey returns the key of the hash that holds the [PositionsVersion].
+// PositionsVersionKey returns the key of the hash that holds [GroupPositions.Version].
 func PositionsVersionKey(s keyspace.StreamName) string { return s.Prefix() + "stamp" }
 
 // ErasuresKey returns the key of the counter of erasures.

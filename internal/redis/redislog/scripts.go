@@ -38,10 +38,9 @@ var (
 	countErasureScript = script("count_erasure")
 	dropUnreadScript   = groupScript("drop_unread")
 
-	checkVersionScript     = script("server_id", "version", "check_version")
-	swapVersionScript      = script("server_id", "version", "swap_version")
-	readPositionsScript    = script("deliveries", "shared", "server_id", "version", "read_positions")
-	restorePositionsScript = script("deliveries", "shared", "server_id", "version", "delays", "restore_positions")
+	swapVersionScript      = checkedScript("version", "swap_version")
+	readPositionsScript    = checkedScript("deliveries", "shared", "version", "read_positions")
+	restorePositionsScript = checkedScript("deliveries", "shared", "version", "delays", "restore_positions")
 )
 
 func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }

@@ -59,7 +59,10 @@ func infoOf(ends, details []any) (info StreamInfo, err error) {
 	if err != nil {
 		return info, err
 	}
-	groups, _ := details[1].([]any)
+	groups, err := groupsOf(details[1])
+	if err != nil {
+		return info, err
+	}
 	info.Groups = int64(len(groups))
 	info.First, _, _, err = firstID(ends[0])
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/notice"
@@ -44,9 +43,6 @@ func (k *Keeper) Spec() supervise.Spec {
 
 func (k *Keeper) runCycle(self *supervise.Self, mode syncMode) {
 	k.cfg.Activity.Run(self, time.Second, tick{}, func() error {
-		if mode == storeUnlessOthersDo && k.isUnusedDeadStream(self.Context()) {
-			return nil
-		}
 		got, err := k.store(self.Context(), mode)
 		if err != nil {
 			return err
@@ -56,25 +52,6 @@ func (k *Keeper) runCycle(self *supervise.Self, mode syncMode) {
 		}
 		return nil
 	})
-}
-
-// isUnusedDeadStream reports whether the stream is a dead-letter stream with no data in Redis or
-// the archive. Most dead-letter streams are unused, and their first cycle would cost as much as
-// that of a normal stream.
-func (k *Keeper) isUnusedDeadStream(ctx context.Context) bool {
-	if !k.cfg.Stream.IsDead() || !k.cfg.Activity.IsEmpty() {
-		return false
-	}
-	for _, stream := range []evtlog.StreamName{k.cfg.Stream, k.cfg.Stream.Positions()} {
-		watermark, err := k.watermark(ctx, stream)
-		if err != nil {
-			return false
-		}
-		if !watermark.IsZero() {
-			return false
-		}
-	}
-	return true
 }
 
 // storeAtStop stores the final positions. An error fails the stop only with the in-process Redis,

@@ -13,16 +13,14 @@
 // individually, one record that keeps failing for an hour does not cause the whole hour to be
 // redelivered.
 //
-// # Detecting data loss
+// A snapshot also contains the stream's settings.
 //
-// Redis stores a version, which contains the ID of the newest snapshot. The Keeper writes the
-// version to Redis before it writes the snapshot to the archive. If Redis has a lower version than
-// the archive, Redis must therefore have lost writes, and the Keeper restores the groups. Otherwise
-// Redis is authoritative, so deleting a group or seeking backwards needs no special handling. Both
-// writes are conditional, so any number of processes may store snapshots without a lease.
+// # Restoring
 //
-// The version also contains an epoch, a random token which shows that the running Redis server has
-// been compared with the archive. While the epoch is valid, consumers can start without the
-// archive. After Redis is wiped, restarts or fails over, the epoch reads as empty, and consumers
-// wait for a new comparison.
+// Groups are restored only as a step of package recovery. If Redis has diverged from the archive,
+// that step restores all groups. Otherwise the version in Redis decides, which is the ID of the newest
+// snapshot. The Keeper writes the version to Redis before it writes the snapshot to the archive, so a
+// lower version means that Redis has lost positions. With any other version, Redis is authoritative,
+// and deleting a group or seeking backwards needs no special handling. Both writes are conditional,
+// so any number of processes may store snapshots without a lease.
 package positions

@@ -1,8 +1,8 @@
 package positions
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
@@ -23,8 +24,9 @@ import (
 // replyTimeout limits each request to the archive. The archiver uses the same timeout.
 const replyTimeout = 6 * time.Second
 
-// errRetrySync makes sync start over, because Redis or the archive has changed since it was read.
-var errRetrySync = errors.New("the group positions changed concurrently")
+// errRetrySync means that Redis or the archive has changed since it was read. As after the end of an
+// epoch, the caller must start over.
+var errRetrySync = fmt.Errorf("%w: the group positions changed concurrently", evtlog.ErrRecovering)
 
 // Config configures a [Keeper]. All fields but Observer must be set.
 type Config struct {
@@ -35,9 +37,8 @@ type Config struct {
 	// ParseDeadLetter returns the group and the original record of a dead letter. ok is false if
 	// the argument is not a dead letter.
 	ParseDeadLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
-	// Rewind stores the watermark, the ID of the newest archived record, in a Redis that has lost
-	// it.
-	Rewind func(ctx context.Context, watermark evtid.ID) error
+	// Recovery returns the stream's Recoverer, which in turn calls the Keeper to restore the groups.
+	Recovery func() *recovery.Recoverer
 	// InProcess is true if Redis loses its data when this process ends.
 	InProcess bool
 	// Activity lets the actor sleep while the stream is idle.
@@ -48,7 +49,7 @@ type Config struct {
 
 // Keeper stores the positions of one stream's consumer groups in the archive, and restores them to
 // Redis. Its methods are safe for concurrent use, and do not need a running actor. The package
-// comment explains snapshots, versions and epochs.
+// comment explains snapshots and versions.
 type Keeper struct {
 	cfg         Config
 	component   atomic.Pointer[supervise.Component]
@@ -67,26 +68,27 @@ func New(cfg Config) *Keeper {
 	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), deadLetters: unarchivedDeadLetters{log: cfg.Dead, parse: cfg.ParseDeadLetter}}
 }
 
-// Restore restores the groups from the archive if Redis may have lost them. It reads the archive
-// only if Redis was wiped, restarted or failed over, or if the given group has disappeared. After
-// an error, the caller must not use the groups in Redis.
-func (k *Keeper) Restore(ctx context.Context, group string) error {
-	_, err := k.ensureEpoch(ctx, group)
+// AwaitGroup returns once the stream is ready, and the group has been restored if another Redis
+// client had destroyed it. It normally does not read the archive. After an error, the caller must not
+// use the groups in Redis.
+func (k *Keeper) AwaitGroup(ctx context.Context, group string) error {
+	_, err := k.awaitGroup(ctx, group)
 	return err
 }
 
-// ensureEpoch implements Restore, and returns the current epoch.
-func (k *Keeper) ensureEpoch(ctx context.Context, group string) (string, error) {
-	version, err := k.cfg.Log.Group(group).PositionsVersion(ctx)
+// awaitGroup implements AwaitGroup, and returns the current epoch.
+func (k *Keeper) awaitGroup(ctx context.Context, group string) (epoch string, err error) {
+	state, err := k.cfg.Recovery().Await(ctx)
 	if err != nil {
-		return version.Epoch, err
+		return "", err
 	}
-	if version.Epoch != "" {
-		return version.Epoch, nil
+	lost, err := k.cfg.Log.Group(group).Lost(ctx)
+	if !lost {
+		return state.Epoch, err
 	}
 	got, err := k.sync(ctx, restoreOnly)
 	if err != nil {
-		return "", fmt.Errorf("Redis may have lost the groups of %s, and they have not been restored from the archive yet: %w", k.cfg.Stream, err)
+		return "", fmt.Errorf("Redis has lost group %s of %s, and it has not been restored from the archive yet: %w", group, k.cfg.Stream, err)
 	}
 	return got.epoch, nil
 }
@@ -95,13 +97,6 @@ func (k *Keeper) ensureEpoch(ctx context.Context, group string) (string, error) 
 // lost the positions, Store restores them instead.
 func (k *Keeper) Store(ctx context.Context) error {
 	_, err := k.store(ctx, storeChanges)
-	return err
-}
-
-// StoreUnchanged is like [Keeper.Store], but appends a snapshot even if nothing has changed or the
-// stream has never had a group.
-func (k *Keeper) StoreUnchanged(ctx context.Context) error {
-	_, err := k.store(ctx, storeAlways)
 	return err
 }
 
@@ -117,11 +112,15 @@ func (k *Keeper) store(ctx context.Context, mode syncMode) (syncResult, error) {
 // archive. If Redis may have lost the modification in between, change is called again.
 func (k *Keeper) Change(ctx context.Context, group string, change func() error) error {
 	for {
-		epoch, err := k.ensureEpoch(ctx, group)
+		epoch, err := k.awaitGroup(ctx, group)
 		if err != nil {
 			return err
 		}
-		if err := change(); err != nil {
+		err = change()
+		if errors.Is(err, evtlog.ErrRecovering) {
+			continue
+		}
+		if err != nil {
 			return err
 		}
 		got, err := k.store(ctx, storeChanges)
@@ -145,8 +144,6 @@ const (
 	storeUnlessOthersDo
 	// storeChanges stores the positions if they have changed.
 	storeChanges
-	// storeAlways stores the positions even if they have not changed.
-	storeAlways
 )
 
 // syncResult is the result of sync.
@@ -159,65 +156,63 @@ type syncResult struct {
 
 // sync compares the positions in Redis and in the archive, and updates whichever is out of date.
 func (k *Keeper) sync(ctx context.Context, mode syncMode) (syncResult, error) {
+	for {
+		state, err := k.cfg.Recovery().AwaitReadable(ctx)
+		if err != nil {
+			return syncResult{}, err
+		}
+		if !state.Ready() { // the stream has never had a group
+			return syncResult{}, nil
+		}
+		mayChange, err := k.trySync(ctx, state, mode)
+		if !errors.Is(err, evtlog.ErrRecovering) {
+			return syncResult{epoch: state.Epoch, mayChange: mayChange}, err
+		}
+	}
+}
+
+func (k *Keeper) trySync(ctx context.Context, in redislog.State, mode syncMode) (mayChange bool, err error) {
+	unlock, err := k.acquire(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer unlock()
+	known := k.newest.id
+	current, err := k.readBoth(ctx, in)
+	switch {
+	case err != nil:
+		return false, err
+	case k.newest.isAheadOf(current):
+		if err := k.cfg.Log.EndEpoch(ctx); err != nil { // recovery restores the groups
+			return false, err
+		}
+		return false, errRetrySync
+	case mode == restoreOnly:
+		return false, nil
+	case mode == storeUnlessOthersDo && !known.IsZero() && known != k.newest.id:
+		return true, nil
+	}
+	stored, err := k.storeIfChanged(ctx, in, current)
+	return stored || current.Lagging, err
+}
+
+// acquire takes k.lock.
+func (k *Keeper) acquire(ctx context.Context) (unlock func(), err error) {
 	select {
 	case k.lock <- struct{}{}:
-		defer func() { <-k.lock }()
+		return func() { <-k.lock }, nil
 	case <-ctx.Done():
-		return syncResult{}, context.Cause(ctx)
-	}
-	for {
-		got, err := k.trySync(ctx, mode)
-		if !errors.Is(err, errRetrySync) {
-			return got, err
-		}
+		return nil, context.Cause(ctx)
 	}
 }
 
-func (k *Keeper) trySync(ctx context.Context, mode syncMode) (syncResult, error) {
-	known := k.newest.id
-	if err := k.readNewest(ctx); err != nil { // read before Redis, so that a lower version in Redis proves a loss
-		return syncResult{}, err
+// readBoth updates k.newest, and returns the positions in Redis. It reads the archive first, so that
+// a lower version in Redis proves a loss.
+func (k *Keeper) readBoth(ctx context.Context, in redislog.State) (redislog.GroupPositions, error) {
+	if err := k.readNewest(ctx); err != nil {
+		return redislog.GroupPositions{}, err
 	}
-	current, err := k.cfg.Log.Positions(ctx, slices.Collect(maps.Keys(k.newest.Groups)))
-	if err != nil {
-		return syncResult{}, err
-	}
-	if current.Version.Epoch == "" {
-		if err := k.rewindIfShorter(ctx); err != nil {
-			return syncResult{}, err
-		}
-	}
-	switch {
-	case current.Version.ID.Less(k.newest.id) || len(current.Lost) > 0:
-		if err := k.restore(ctx, current); err != nil {
-			return syncResult{}, err
-		}
-		return syncResult{}, errRetrySync
-	case current.Version.Epoch == "":
-		return k.beginEpoch(ctx, current, mode)
-	case mode == restoreOnly:
-		return syncResult{epoch: current.Version.Epoch}, nil
-	case mode == storeUnlessOthersDo && !known.IsZero() && known != k.newest.id:
-		return syncResult{epoch: current.Version.Epoch, mayChange: true}, nil
-	}
-	stored, err := k.storeIfChanged(ctx, current, mode)
-	return syncResult{epoch: current.Version.Epoch, mayChange: stored || current.Lagging}, err
-}
-
-// beginEpoch stores a new epoch to record that this Redis server has been compared with the
-// archive. It then returns errRetrySync so that the positions are read again, unless there are no
-// positions to store or to lose.
-func (k *Keeper) beginEpoch(ctx context.Context, current redislog.GroupPositions, mode syncMode) (syncResult, error) {
-	version := redislog.PositionsVersion{ID: current.Version.ID, Epoch: rand.Text()}
-	swapped, err := k.cfg.Log.SwapVersion(ctx, current.Version, version)
-	if err != nil {
-		return syncResult{}, err
-	}
-	noPositions := current.Version.ID.IsZero() && len(current.Groups) == 0
-	if swapped && noPositions && mode != storeAlways {
-		return syncResult{epoch: version.Epoch}, nil
-	}
-	return syncResult{}, errRetrySync
+	return k.cfg.Log.Positions(ctx, in, slices.Collect(maps.Keys(k.newest.Groups)))
 }
 
 // readNewest updates k.newest if the archive's newest snapshot has changed.
@@ -229,25 +224,7 @@ func (k *Keeper) readNewest(ctx context.Context) error {
 	if id == k.newest.id {
 		return nil
 	}
-	return k.loadSnapshot(ctx, id)
-}
-
-// loadSnapshot reads the snapshot with the given ID into k.newest.
-func (k *Keeper) loadSnapshot(ctx context.Context, id evtid.ID) error {
-	if id.IsZero() {
-		k.newest = snapshot{}
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	records, err := positionlog.Read(ctx, k.cfg.Archive, k.cfg.Stream.Positions(), id)
-	if errors.Is(err, evtlog.ErrGap) {
-		return k.handleDroppedSnapshot(ctx, id)
-	}
-	if err != nil {
-		return err
-	}
-	s, err := decodeSnapshot(records)
+	s, err := k.readSnapshot(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -255,94 +232,88 @@ func (k *Keeper) loadSnapshot(ctx context.Context, id evtid.ID) error {
 	return nil
 }
 
-// handleDroppedSnapshot handles a snapshot that the archive has dropped. Either a newer snapshot
-// has replaced it, and sync must start over, or the stream was deleted and has no groups.
-func (k *Keeper) handleDroppedSnapshot(ctx context.Context, id evtid.ID) error {
+// readSnapshot reads the snapshot with the given ID, or a newer one that has replaced it. If the
+// stream was deleted, the result contains only the ID.
+func (k *Keeper) readSnapshot(ctx context.Context, id evtid.ID) (snapshot, error) {
+	if id.IsZero() {
+		return snapshot{}, nil
+	}
+	limited, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	records, err := positionlog.Read(limited, k.cfg.Archive, k.cfg.Stream.Positions(), id)
+	if err == nil {
+		return decodeSnapshot(records)
+	}
+	if !errors.Is(err, evtlog.ErrGap) {
+		return snapshot{}, err
+	}
 	newest, err := k.watermark(ctx, k.cfg.Stream.Positions())
 	if err != nil {
-		return err
+		return snapshot{}, err
 	}
 	if newest != id {
-		return errRetrySync
+		return k.readSnapshot(ctx, newest)
 	}
-	k.newest = snapshot{id: id}
-	return nil
+	return snapshot{id: id, dropped: true}, nil
 }
 
-// storeIfChanged appends a snapshot if the positions differ from the newest snapshot, or if mode is
-// storeAlways.
-func (k *Keeper) storeIfChanged(ctx context.Context, current redislog.GroupPositions, mode syncMode) (stored bool, err error) {
-	if mode != storeAlways && k.isStored(current) { // unchanged positions imply that there is no new dead letter
+// storeIfChanged appends a snapshot if the positions differ from the newest snapshot.
+func (k *Keeper) storeIfChanged(ctx context.Context, in redislog.State, current redislog.GroupPositions) (stored bool, err error) {
+	if k.isStored(current) { // unchanged positions imply that there is no new dead letter
 		return false, nil
 	}
-	head, err := k.cfg.Log.Head(ctx)
-	if err != nil {
+	if err := k.deadLetters.addTo(ctx, in.Epoch, current); err != nil {
 		return false, err
 	}
-	holdBeforeForeignTrim(current, head, k.newest)
-	if err := k.deadLetters.addTo(ctx, current); err != nil {
-		return false, err
-	}
-	if mode != storeAlways && k.isStored(current) {
+	if k.isStored(current) {
 		return false, nil
 	}
-	id, err := evtid.Before(time.Now())
-	if err != nil {
-		return false, err
-	}
-	prev := k.newest
-	first := evtid.Later(id, current.Version.ID.Next())
-	next := prev.next(first, current.Groups, current.Deleted)
-	records, err := next.encode(first)
-	if err != nil {
-		return false, err
-	}
-	next.id = records[len(records)-1].ID
 	if err := k.checkArchive(ctx, current.Published); err != nil {
 		return false, err
 	}
-	version := redislog.PositionsVersion{ID: next.id, Epoch: current.Version.Epoch}
-	swapped, err := k.cfg.Log.SwapVersion(ctx, current.Version, version)
-	if err != nil {
+	requested := current.Version != k.newest.id
+	if err := k.storeSnapshot(ctx, in, current, cmp.Or(k.newest.Settings, in.Settings)); err != nil {
 		return false, err
 	}
-	if !swapped {
-		return false, errRetrySync
-	}
-	if err := k.appendSnapshot(ctx, prev.id, records); err != nil {
-		return false, err
-	}
-	k.newest = next
-	if current.Version.ID != prev.id {
-		_ = k.cfg.Log.ConfirmSnapshot(ctx, version) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
+	if requested {
+		_ = k.cfg.Log.ConfirmSnapshot(ctx, in.Epoch, k.newest.id) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
 	}
 	return true, nil
 }
 
-// holdBeforeForeignTrim lowers the positions in current.Groups that may have skipped records
-// trimmed by another Redis client. The archiver is about to rewind these groups, and they must
-// receive the records even if Redis loses its data first. head must have been read after current.
-func holdBeforeForeignTrim(current redislog.GroupPositions, head redislog.StreamHead, prev snapshot) {
-	head.Checkpoint = current.Checkpoint // a newer checkpoint could hide a trim that these positions have skipped
-	if !head.MayHaveForeignTrim() {
-		return
+// storeSnapshot writes a new version to Redis, and then the snapshot to the archive.
+func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings) error {
+	now, err := evtid.Before(time.Now())
+	if err != nil {
+		return err
 	}
-	for group, at := range current.Groups {
-		certain := slices.MaxFunc([]evtid.ID{current.InCatchUpStream[group], current.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
-		if head.RemovedBeforeCheckpoint() && !certain.Less(current.Published) { // the group cannot have missed an archived record
-			continue
-		}
-		if head.Oldest.IsZero() || certain.Less(head.Oldest.Prev()) {
-			current.Groups[group] = at.Before(certain.Next())
-		}
+	first := evtid.Later(now, current.Version.Next())
+	next := k.newest.next(first, current.Groups, current.Deleted)
+	next.Settings = settings
+	records, err := next.encode(first)
+	if err != nil {
+		return err
 	}
+	next.id = records[len(records)-1].ID
+	swapped, err := k.cfg.Log.SwapVersion(ctx, in, current.Version, next.id)
+	if err != nil {
+		return err
+	}
+	if !swapped {
+		return errRetrySync
+	}
+	if err := k.appendSnapshot(ctx, k.newest.id, records); err != nil {
+		return err
+	}
+	k.newest = next
+	return nil
 }
 
 // isStored reports whether the newest snapshot has the same version and positions as Redis. A
 // higher version in Redis always requires a new snapshot, because it comes either from
 // requestSnapshot or from a different snapshot that may still reach the archive.
 func (k *Keeper) isStored(current redislog.GroupPositions) bool {
-	return current.Version.ID == k.newest.id && k.newest.matches(current.Groups)
+	return current.Version == k.newest.id && k.newest.matches(current.Groups)
 }
 
 // checkArchive returns an error if the archive ends below the watermark published in Redis, which
@@ -353,7 +324,7 @@ func (k *Keeper) checkArchive(ctx context.Context, published evtid.ID) error {
 		return err
 	}
 	if watermark.Less(published) {
-		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the correct archive", watermark, published)
+		return &recovery.WrongArchiveError{Stream: k.cfg.Stream, Watermark: watermark, Published: published}
 	}
 	return nil
 }
@@ -399,60 +370,58 @@ const (
 // ChangeWithoutArchive is like [Keeper.Change] for a process without the archive. unconfirmed is
 // true if the stream's positions are archived but no process confirmed in time that it stored the
 // change. The change would then be undone if Redis lost its data.
-func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, change func() error) (unconfirmed bool, err error) {
+func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, r *recovery.Recoverer, change func() error) (unconfirmed bool, err error) {
 	for {
-		before, err := log.Group(group).PositionsVersion(ctx)
+		state, err := r.Await(ctx)
 		if err != nil {
 			return false, err
 		}
-		if err := change(); err != nil {
+		err = change()
+		if errors.Is(err, evtlog.ErrRecovering) {
+			continue
+		}
+		if err != nil {
 			return false, err
 		}
-		if before.ID.IsZero() { // no snapshot has been stored
+		if !state.Ready() { // the stream has no archive
 			return false, nil
 		}
-		if before.Epoch == "" { // incrementing an unverified version could hide a loss
-			return true, nil
-		}
-		confirmed, epochEnded, err := requestSnapshot(ctx, log, before.Epoch)
-		if !epochEnded {
+		confirmed, err := requestSnapshot(ctx, log, state)
+		if !errors.Is(err, evtlog.ErrRecovering) {
 			return !confirmed, err
 		}
 	}
 }
 
 // requestSnapshot requests a new snapshot, and waits up to confirmationTimeout for another process
-// to store it. If epochEnded is true, Redis may have lost the caller's change.
-func requestSnapshot(ctx context.Context, log *redislog.Log, epoch string) (confirmed, epochEnded bool, err error) {
-	var raised redislog.PositionsVersion
+// to store it. After [evtlog.ErrRecovering], Redis may have lost the caller's change.
+func requestSnapshot(ctx context.Context, log *redislog.Log, in redislog.State) (confirmed bool, err error) {
+	var raised evtid.ID
 	for swapped := false; !swapped; {
-		current, err := log.Group("").PositionsVersion(ctx)
+		current, err := log.PositionsVersion(ctx)
 		if err != nil {
-			return false, false, err
+			return false, err
 		}
-		if current.Epoch != epoch {
-			return false, true, nil
-		}
-		raised = redislog.PositionsVersion{ID: current.ID.Next(), Epoch: epoch}
-		swapped, err = log.SwapVersion(ctx, current, raised)
+		raised = current.Next()
+		swapped, err = log.SwapVersion(ctx, in, current, raised)
 		if err != nil {
-			return false, false, err
+			return false, err
 		}
 	}
 	_ = log.RequestArchiving(ctx) // wakes the Keeper of an idle stream; on failure, the wait may time out
 	for deadline := time.Now().Add(confirmationTimeout); time.Now().Before(deadline); {
-		stored, err := log.ConfirmedSnapshot(ctx, epoch)
+		stored, err := log.ConfirmedSnapshot(ctx, in.Epoch)
 		if err != nil {
-			return false, false, err
+			return false, err
 		}
-		if raised.ID.Less(stored) {
-			return true, false, nil
+		if raised.Less(stored) {
+			return true, nil
 		}
 		if err := supervise.Wait(ctx, confirmationPollInterval); err != nil {
-			return false, false, err
+			return false, err
 		}
 	}
-	return false, false, nil
+	return false, nil
 }
 
 // A poison record can crash the process, and with it the in-process Redis, before any cycle has

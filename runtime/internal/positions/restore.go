@@ -2,7 +2,6 @@ package positions
 
 import (
 	"context"
-	"crypto/rand"
 	"maps"
 	"slices"
 	"time"
@@ -34,23 +33,35 @@ const (
 	readTimeout = 5 * time.Minute
 )
 
-// restore recreates the groups that Redis has lost, unless Redis has changed since current was
-// read. Postponed groups still count as lost afterwards, so the caller must compare Redis with the
-// archive again.
-func (k *Keeper) restore(ctx context.Context, current redislog.GroupPositions) (err error) {
-	if err := k.loadSnapshot(ctx, k.newest.id); err != nil { // the stream may have been deleted since it was read
-		return err
-	}
-	r := planRestore(k.newest, current)
-	r.Next.Epoch = rand.Text()
-	watermark, err := k.watermark(ctx, k.cfg.Stream)
+// RestoreGroups implements [recovery.Snapshots].
+func (k *Keeper) RestoreGroups(ctx context.Context, in redislog.State, watermark evtid.ID) error {
+	unlock, err := k.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	r.Published, err = k.rewindIfLost(ctx, r.Groups, watermark)
-	if err != nil {
-		return err
+	defer unlock()
+	k.newest = snapshot{} // the stream may have been deleted since the snapshot was read
+
+	// While the archive has no record, no group can have skipped one.
+	diverged := in.Phase == redislog.Diverged && !watermark.IsZero()
+	for {
+		current, err := k.readBoth(ctx, in)
+		if err != nil {
+			return err
+		}
+		if !diverged && !k.newest.isAheadOf(current) {
+			return nil
+		}
+		if err := k.restore(ctx, in, planRestore(k.newest, current, diverged), watermark); err != nil {
+			return err
+		}
+		diverged = false // only the postponed groups remain, which count as lost
 	}
+}
+
+// restore adds the unfinished records to a plan, and executes it. It postpones the groups whose
+// records do not fit into one script.
+func (k *Keeper) restore(ctx context.Context, in redislog.State, r redislog.Restore, watermark evtid.ID) (err error) {
 	r.Erasures, err = k.cfg.Log.Erasures(ctx)
 	if err != nil {
 		return err
@@ -58,7 +69,8 @@ func (k *Keeper) restore(ctx context.Context, current redislog.GroupPositions) (
 	r.Postponed = map[string]redislog.Position{}
 	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: watermark, fields: map[evtid.ID][]evtlog.Field{}}
 	for _, group := range slices.Sorted(maps.Keys(r.Groups)) {
-		if records.bytes >= bytesPerRestore {
+		_, isStored := k.newest.Groups[group]
+		if isStored && records.bytes >= bytesPerRestore {
 			r.Postponed[group] = r.Groups[group]
 			delete(r.Groups, group)
 			continue
@@ -69,73 +81,39 @@ func (k *Keeper) restore(ctx context.Context, current redislog.GroupPositions) (
 		}
 	}
 	r.Records = records.fields
-	restored, err := k.cfg.Log.RestorePositions(ctx, r)
-	if restored {
+	restored, err := k.cfg.Log.RestorePositions(ctx, in, r)
+	if err != nil {
+		return err
+	}
+	if !restored {
+		return errRetrySync
+	}
+	if len(r.Groups) > 0 {
 		k.lastRestore.Store(&restoreInfo{at: time.Now(), watermark: watermark})
 		k.reportRestore(r.Groups, records.lost)
 	}
-	return err
+	return nil
 }
 
-// planRestore selects the groups to restore: all groups if Redis has an older version than the
-// snapshot, and otherwise only the groups that have disappeared.
-func planRestore(s snapshot, current redislog.GroupPositions) redislog.Restore {
-	r := redislog.Restore{Prev: current.Version, Next: redislog.PositionsVersion{ID: evtid.Later(current.Version.ID, s.id)}, Groups: maps.Clone(s.Groups)}
-	if current.Version.ID.Less(s.id) {
-		r.Delete = s.deletedSince(current.Version.ID)
-	} else {
-		maps.DeleteFunc(r.Groups, func(group string, _ redislog.Position) bool { return !slices.Contains(current.Lost, group) })
+// planRestore selects the groups to restore: all stored groups if Redis has diverged or has an older
+// version than the snapshot, and otherwise only the groups that have disappeared. After a divergence,
+// a group without a stored position goes back to at most the published watermark.
+func planRestore(s snapshot, current redislog.GroupPositions, diverged bool) redislog.Restore {
+	r := redislog.Restore{
+		Prev: current.Version, Next: evtid.Later(current.Version, s.id),
+		Groups: map[string]redislog.Position{}, Delete: s.deletedSince(current.Version),
 	}
-	return r
-}
-
-// rewindIfShorter calls Config.Rewind if the stream in Redis ends before the archive does. If no
-// process writes to the stream, no archiver would do so, and a new group would find the stream
-// empty.
-func (k *Keeper) rewindIfShorter(ctx context.Context) error {
-	watermark, err := k.watermark(ctx, k.cfg.Stream) // read first, because a record reaches Redis before the archive
-	if err != nil {
-		return err
-	}
-	if watermark.IsZero() {
-		return nil
-	}
-	last, err := k.cfg.Log.Last(ctx)
-	if err != nil {
-		return err
-	}
-	if !last.Less(watermark) {
-		return nil
-	}
-	limited, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	f, err := k.cfg.Archive.Floor(limited, k.cfg.Stream)
-	if err != nil {
-		return err
-	}
-	if !f.HasRecords(watermark) { // do not recreate a deleted stream in Redis
-		return nil
-	}
-	return k.cfg.Rewind(ctx, watermark)
-}
-
-// rewindIfLost calls Config.Rewind if the watermark published in Redis is missing or below a
-// group's position, and returns the resulting published watermark. A published watermark that
-// merely trails the archive is left alone, because an archiver may be about to advance it.
-func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Position, watermark evtid.ID) (evtid.ID, error) {
-	published, err := k.cfg.Log.PublishedWatermark(ctx)
-	if err != nil {
-		return published, err
-	}
-	if !published.Less(watermark) {
-		return published, nil
-	}
-	for _, at := range groups {
-		if published.IsZero() || published.Less(at.Read) {
-			return watermark, k.cfg.Rewind(ctx, watermark)
+	for group, at := range current.Groups {
+		if diverged && !slices.Contains(r.Delete, group) {
+			r.Groups[group] = at
 		}
 	}
-	return published, nil
+	for group, at := range s.Groups {
+		if diverged || current.Version.Less(s.id) || slices.Contains(current.Lost, group) {
+			r.Groups[group] = at
+		}
+	}
+	return r
 }
 
 func (k *Keeper) reportRestore(groups map[string]redislog.Position, lost []notice.Lost) {

@@ -27,8 +27,12 @@ const (
 // or more records of the archive. The zero value means that no snapshot has been stored.
 type snapshot struct {
 	// id is the ID of the snapshot's last record in the positions stream.
-	id     evtid.ID
-	Groups map[string]redislog.Position `json:"groups,omitempty"`
+	id evtid.ID
+	// dropped is true if the snapshot no longer exists, because the stream was deleted.
+	dropped bool
+
+	Settings redislog.Settings            `json:"settings,omitzero"`
+	Groups   map[string]redislog.Position `json:"groups,omitempty"`
 	// Deleted maps each recently deleted group to the ID of the first snapshot without the group.
 	// If Redis reverts to an older state, a restore uses this map to delete the groups again.
 	Deleted map[string]evtid.ID `json:"deleted,omitempty"`
@@ -49,6 +53,11 @@ func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted
 		delete(next.Deleted, group)
 	}
 	return next
+}
+
+// isAheadOf reports whether Redis has lost a position or a group that the snapshot contains.
+func (s snapshot) isAheadOf(current redislog.GroupPositions) bool {
+	return current.Version.Less(s.id) || len(current.Lost) > 0
 }
 
 // matches reports whether the snapshot contains exactly these positions.
@@ -111,8 +120,8 @@ func (s snapshot) roomForLists() (int, error) {
 
 // split returns a part whose lists of unfinished records fit into room bytes, and the snapshot without those records.
 func (s snapshot) split(room int) (part, rest snapshot) {
-	part = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
-	rest = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	part = snapshot{Settings: s.Settings, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	rest = snapshot{Settings: s.Settings, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
 	for group, position := range s.Groups {
 		listed := 0
 		for _, u := range position.Unfinished {
@@ -180,12 +189,12 @@ type deadLetter struct {
 // addTo marks the original records of the unarchived dead letters as unfinished in current.Groups.
 // A dead letter is written before its record is acknowledged, so reading the dead letters after the
 // groups misses no record.
-func (u *unarchivedDeadLetters) addTo(ctx context.Context, current redislog.GroupPositions) error {
+func (u *unarchivedDeadLetters) addTo(ctx context.Context, epoch string, current redislog.GroupPositions) error {
 	if len(current.Groups) == 0 {
 		return nil
 	}
-	if u.epoch != current.Version.Epoch {
-		u.list, u.readThrough, u.epoch = nil, evtid.ID{}, current.Version.Epoch
+	if u.epoch != epoch {
+		u.list, u.readThrough, u.epoch = nil, evtid.ID{}, epoch
 	}
 	if err := u.update(ctx); err != nil {
 		return err

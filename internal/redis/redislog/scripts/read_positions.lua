@@ -3,12 +3,12 @@
 -- call continues from there.
 --
 -- KEYS: live stream, version, watermark, set of paused groups, set of the groups that have retried dead letters,
--- checkpoint, set of delays
+-- set of delays
 -- ARGV: prefix of the names of catch-up streams, and of redrive queues; the suffix of a group with retried dead
 -- letters; the number of rows; the number of groups that the archive has, and their names. To continue,
 -- for each group to read: its name, and the entry ID and record ID at which its lists begin.
--- Reply: the version's ID and epoch; the watermark or ''; the archive's groups that have only their catch-up
--- stream; those that have nothing; a list of the groups; the checkpoint or ''; the names of the groups
+-- Reply: the version; the watermark or ''; the archive's groups that have only their catch-up
+-- stream; those that have nothing; a list of the groups; the names of the groups
 -- that were not reached.
 -- A group is its name; its position in the live stream, or '' if it is lagging; the ID up to which it has
 -- read its catch-up stream; 1 if it is paused; its delay in ms; the length at which a list was cut; its rows
@@ -21,7 +21,7 @@ for i = last_stored + 1, #ARGV, 3 do starts[ARGV[i]] = {entry = ARGV[i + 1], ite
 local default_start = #ARGV == last_stored and {entry = '-', item = '['}
 
 local in_live, signals, delays = groups_of(live), {}, {}
-for _, signal in ipairs(in_live[1] and redis.call('SUNION', KEYS[4], KEYS[5], KEYS[7]) or {}) do
+for _, signal in ipairs(in_live[1] and redis.call('SUNION', KEYS[4], KEYS[5], KEYS[6]) or {}) do
   signals[signal] = true
   local group, ms = signal:match('^(.+):delay:(%d+)$')
   if group then delays[group] = ms end
@@ -74,6 +74,4 @@ for i = 6, last_stored do
     table.insert(is_catchup_stream(catchup_prefix .. group, group) and lost or deleted, group)
   end
 end
-local id, epoch = read_version()
-local texts = redis.call('MGET', KEYS[3], KEYS[6])
-return {id, epoch, texts[1] or '', lost, deleted, groups, texts[2] or '', not_reached}
+return {read_version(), redis.call('GET', KEYS[3]) or '', lost, deleted, groups, not_reached}

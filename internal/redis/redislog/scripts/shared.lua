@@ -40,12 +40,14 @@ local function to_map(reply)
   return m
 end
 
--- groups_of lists the groups of a stream, each with its name, position and pending count.
+-- groups_of lists the groups of a stream, each with its name, position and pending count. It omits
+-- the marker group (see epoch.lua).
 local function groups_of(key)
-  local groups = redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'GROUPS', key) or {}
-  for i, g in ipairs(groups) do
-    groups[i] = to_map(g)
-    groups[i].position = groups[i]['last-delivered-id']
+  local groups = {}
+  for _, info in ipairs(redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'GROUPS', key) or {}) do
+    local g = to_map(info)
+    g.position = g['last-delivered-id']
+    if g.name ~= 'evtlog:epoch' then groups[#groups + 1] = g end
   end
   return groups
 end

@@ -1,9 +1,8 @@
--- Compares and swaps the version of the groups' positions (see version.lua).
+-- Compares and swaps the version of the groups' positions.
 --
 -- KEYS: live stream, version
--- ARGV: the expected snapshot ID and epoch, and then the new ones (see PositionsVersion)
--- Reply: 1 if it was replaced
-local id, epoch = read_version()
-if id ~= ARGV[1] or epoch ~= ARGV[2] then return 0 end
-write_version(ARGV[3], ARGV[4])
+-- ARGV: the expected version and the new one
+-- Reply: 1 if the version was replaced
+if read_version() ~= ARGV[1] then return 0 end
+write_version(ARGV[2])
 return 1

@@ -1,0 +1,74 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// WrongArchiveError reports that the stream in Redis was archived elsewhere, or that the archive is
+// an outdated copy. Nothing was changed. Work resumes once the right archive is connected. If that
+// archive is lost, see runtime.Admin.Reconcile.
+type WrongArchiveError struct {
+	Stream evtlog.StreamName
+	// Watermark is the ID of the newest record in this archive, and Published is the ID of the
+	// newest archived record according to Redis.
+	Watermark, Published evtid.ID
+	// OtherLog is true if the archive stores a different stream under the same name.
+	OtherLog bool
+}
+
+// Error implements error.
+func (e *WrongArchiveError) Error() string {
+	reason := "the stream is archived elsewhere, and this archive does not contain it"
+	switch {
+	case e.OtherLog:
+		reason = "this archive belongs to another deployment, which has a stream with the same name"
+	case e.Watermark.Less(e.Published):
+		reason = fmt.Sprintf("the archive ends at %q, but records through %s were archived, so this archive is outdated or the stream is archived elsewhere", e.Watermark, e.Published)
+	}
+	return fmt.Sprintf("wrong archive for %s: %s; connect the correct archive, or run evtlog restore to continue with this archive", e.Stream, reason)
+}
+
+// Unwrap returns [evtlog.ErrUnreachable].
+func (e *WrongArchiveError) Unwrap() error { return evtlog.ErrUnreachable }
+
+func wrongArchive(stream evtlog.StreamName, s redislog.State, a archiveState) error {
+	otherLog := isOtherArchive(s, a) && a.Settings.Archive != ""
+	return &WrongArchiveError{Stream: stream, Watermark: a.watermark, Published: s.Published, OtherLog: otherLog}
+}
+
+// SettingsError reports that a writer's settings differ from those that are stored for the stream.
+// Nothing was changed.
+type SettingsError struct {
+	Stream      evtlog.StreamName
+	Stored, Own redislog.Settings
+}
+
+// Error implements error.
+func (e *SettingsError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns an [*evtlog.ConfigError] that names the field.
+func (e *SettingsError) Unwrap() error {
+	field, own, stored := "IdempotencyWindow", e.Own.Window.String(), e.Stored.Window.String()
+	if e.Stored.Commit != e.Own.Commit {
+		field, own, stored = "Durability", durabilityName(e.Own), durabilityName(e.Stored)
+	}
+	return &evtlog.ConfigError{Field: field, Value: own, Reason: fmt.Sprintf(
+		"the stored setting of %s is %q, and all writers must agree; use the stored setting, or change it with evtlog stream configure or Admin.ChangeSettings", e.Stream, stored)}
+}
+
+func durabilityName(s redislog.Settings) string {
+	if s.Commit {
+		return "commit"
+	}
+	return "default or batch"
+}
+
+var errNoPeer = errors.New("this process has no archive, and no other process has recovered the stream; start a process that writes the stream with its archive")
+
+// waitingFor explains why the stream is still not ready.
+func waitingFor(cause error) error { return fmt.Errorf("%w: %w", evtlog.ErrRecovering, cause) }

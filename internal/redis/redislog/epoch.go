@@ -1,0 +1,200 @@
+package redislog
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+// An archived stream has an epoch: a random token which shows that Redis has lost none of the
+// stream's data since it was last compared with the archive. The epoch is stored with the server's
+// replication ID, which reveals a restart or a failover. The stream's key carries an empty marker
+// group, which reveals a deletion of that key. Package recovery explains the protocol.
+
+// MarkerGroup is the consumer group that marks the key of an archived stream. It never reads, and
+// this package omits it from all listings.
+const MarkerGroup = "evtlog:epoch"
+
+var (
+	stateScript            = script("epoch", "state")
+	beginEpochScript       = script("epoch", "begin_epoch", "state")
+	publishWatermarkScript = checkedScript("publish_watermark")
+)
+
+// Phase says what is known about a stream's data in Redis.
+type Phase string
+
+const (
+	// Missing means that the epoch or the marker group does not exist. The stream is new, has no
+	// archive, or was deleted from Redis.
+	Missing Phase = "missing"
+	// Checking means that Redis may have lost its newest writes.
+	Checking Phase = "checking"
+	// Diverged means that Redis differs from the archive, and has not been rolled back completely.
+	Diverged Phase = "diverged"
+	// Ready means that Redis equals the archive between the trim mark and the published watermark.
+	Ready Phase = "ready"
+)
+
+// Settings are the properties of an archived stream on which all processes must agree. The zero
+// value means that no writer has stored any.
+type Settings struct {
+	// Archive is a random token that identifies the stream's archive.
+	Archive string `json:"archive"`
+	// Commit is true if readers must not see unarchived records.
+	Commit bool `json:"commit,omitempty"`
+	// Window is how long an idempotency key is remembered.
+	Window time.Duration `json:"idempotency_window_ns,omitempty"`
+}
+
+// State is the result of the epoch check. All fields are read atomically.
+type State struct {
+	Phase Phase
+	// Epoch is empty if the last epoch has ended and no recovery has begun a new one.
+	Epoch string
+	// Exists reports whether the stream's key exists.
+	Exists bool
+	// Published is the published watermark, and Trimmed is the trim mark.
+	Published, Trimmed evtid.ID
+	// RolledBack was the archive's watermark when Redis was last found to have diverged.
+	RolledBack evtid.ID
+	Settings   Settings
+}
+
+// Ready reports whether the stream's data in Redis may be used.
+func (s State) Ready() bool { return s.Phase == Ready }
+
+// Continues reports whether the stream was ready during the whole time from before to s. Whatever
+// was read from Redis in between is then valid.
+func (s State) Continues(before State) bool {
+	return before.Ready() && s.Ready() && s.Epoch == before.Epoch
+}
+
+// ArchivedLog is like [Client.Log] for a stream that is known to have an archive. Such a handle
+// waits for recovery even if Redis has lost every trace of the stream.
+func (c *Client) ArchivedLog(stream keyspace.StreamName) *Log {
+	return &Log{client: c, stream: stream, archived: true}
+}
+
+// IsArchived reports whether the handle came from [Client.ArchivedLog].
+func (l *Log) IsArchived() bool { return l.archived }
+
+// NeedsRecovery reports whether the stream has an archive and is not ready.
+func (l *Log) NeedsRecovery(s State) bool {
+	return !s.Ready() && (l.archived || s.Settings.Archive != "")
+}
+
+// State runs the epoch check. It changes nothing.
+func (l *Log) State(ctx context.Context) (State, error) {
+	return query(ctx, l, "check the epoch of", l.stateCommand(), stateOf)
+}
+
+func (l *Log) stateCommand() command { return eval(stateScript, l.stateKeys()) }
+
+func (l *Log) stateKeys() []string {
+	return []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream), EpochKey(l.stream)}
+}
+
+// stateOf decodes the reply of state.lua.
+func stateOf(reply any, err error) (State, error) {
+	if err != nil {
+		return State{}, err
+	}
+	var s State
+	var published, trimmed, rolledBack string
+	err = scan(reply, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack,
+		&s.Settings.Archive, &s.Settings.Commit, (*int64)(&s.Settings.Window))
+	if err != nil {
+		return State{}, err
+	}
+	if published != "" {
+		s.Published, err = evtid.Parse(published)
+		if err != nil {
+			return State{}, fmt.Errorf("another Redis client has overwritten the published watermark: %w", err)
+		}
+	}
+	s.Trimmed, err = idAtOrBelow(trimmed)
+	if err != nil {
+		return State{}, err
+	}
+	s.RolledBack, err = idAtOrBelow(rolledBack)
+	return s, err
+}
+
+// checkedScript returns a script that begins with the epoch check. Call it through [Log.evalReady]
+// or [Log.evalIn], with the live stream as the first key.
+func checkedScript(names ...string) *redis.Script {
+	return script(append([]string{"epoch", "require_epoch"}, names...)...)
+}
+
+// evalReady returns a command that fails with [evtlog.ErrRecovering] if the stream needs recovery.
+func (l *Log) evalReady(script *redis.Script, keys []string, args ...any) command {
+	return l.evalChecked(l.epochRequirement(), script, keys, args)
+}
+
+// evalIn returns a command that fails with [evtlog.ErrRecovering] if the epoch of in has ended.
+func (l *Log) evalIn(in State, script *redis.Script, keys []string, args ...any) command {
+	return l.evalChecked(cmp.Or(in.Epoch, "ended"), script, keys, args)
+}
+
+func (l *Log) evalChecked(requirement string, script *redis.Script, keys []string, args []any) command {
+	keys = append(slices.Clip(keys), EpochKey(l.stream))
+	return append(eval(script, keys, args...), requirement)
+}
+
+// epochRequirement returns the argument of require_epoch.lua that corresponds to [Log.NeedsRecovery].
+func (l *Log) epochRequirement() string {
+	if l.archived {
+		return string(Ready)
+	}
+	return ""
+}
+
+// BeginEpoch begins a new epoch in the given phase, and creates the stream's key if necessary. It
+// returns [evtlog.ErrRecovering] if the epoch or the phase is no longer that of from.
+func (l *Log) BeginEpoch(ctx context.Context, from State, phase Phase) (State, error) {
+	cmd := eval(beginEpochScript, l.stateKeys(), from.Epoch, string(from.Phase), rand.Text(), string(phase))
+	return query(ctx, l, "begin an epoch of", cmd, stateOf)
+}
+
+// EndEpoch makes the stream wait for recovery, as a restart of Redis would.
+func (l *Log) EndEpoch(ctx context.Context) error {
+	return l.exec(ctx, "end the epoch of", l.endEpochCommand(), nil)
+}
+
+func (l *Log) endEpochCommand() command { return command{"HDEL", EpochKey(l.stream), "server"} }
+
+// ForgetArchive ends the epoch, and lets the next recovery accept an archive with any identity.
+func (l *Log) ForgetArchive(ctx context.Context) error {
+	return l.exec(ctx, "end the epoch of", append(l.endEpochCommand(), "archive"), nil)
+}
+
+// PublishWatermark raises the published watermark to w, after the records that were read in the
+// ready state in have been archived. It returns [evtlog.ErrRecovering] if the epoch or the published
+// watermark has changed since.
+func (l *Log) PublishWatermark(ctx context.Context, in State, w evtid.ID) error {
+	return l.publish(ctx, in, w)
+}
+
+// FinishRecovery is like [Log.PublishWatermark], and also stores the settings and makes the stream
+// ready.
+func (l *Log) FinishRecovery(ctx context.Context, in State, w evtid.ID, s Settings) error {
+	return l.publish(ctx, in, w, "archive", s.Archive, "commit", s.Commit, "window", int64(s.Window))
+}
+
+func (l *Log) publish(ctx context.Context, in State, w evtid.ID, fields ...any) error {
+	if w.Less(in.Published) {
+		return badArgument("PublishWatermark", "w", "must not be below the published watermark")
+	}
+	keys := []string{l.stream.Key(), l.stream.Archived(), CommittedKey(l.stream), UndoKey(l.stream)}
+	args := append([]any{textOf(in.Published), textOf(w), positionOf(w)}, fields...)
+	return l.exec(ctx, "publish the watermark of", l.evalIn(in, publishWatermarkScript, keys, args...), nil)
+}

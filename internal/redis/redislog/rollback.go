@@ -1,0 +1,121 @@
+package redislog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+)
+
+// This file contains the writes with which package recovery rolls back a stream that has diverged
+// from its archive. They work at Redis's memory limit, and return [evtlog.ErrRecovering] if the
+// given epoch has ended.
+
+var (
+	divergeScript     = checkedScript("deliveries", "shared", "diverge")
+	undoScript        = checkedScript("deliveries", "shared", "undo")
+	restoreKeysScript = checkedScript("restore_keys")
+)
+
+// Diverge begins a new epoch in the phase [Diverged], and raises the stream's last ID and the trim
+// mark to the archive's watermark w. skipped lists the groups of other Redis clients, which may miss
+// the records between the two watermarks.
+func (l *Log) Diverge(ctx context.Context, in State, w evtid.ID) (next State, skipped []string, err error) {
+	next = in
+	next.Phase, next.Epoch = Diverged, rand.Text()
+	next.Trimmed, next.RolledBack = evtid.Later(in.Trimmed, w), w
+	keys := []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream)}
+	cmd := l.evalIn(in, divergeScript, keys,
+		textOf(in.Published), positionOf(in.Published), positionOf(w), next.Epoch, l.stream.CatchUpStream(""), l.missedPrefix())
+	skipped, err = query(ctx, l, "roll back", cmd, redis.Strings)
+	return next, skipped, err
+}
+
+// Undone describes the records that [Log.Undo] has deleted. The span can also contain plain
+// appends, which remain.
+type Undone struct {
+	Span
+	Records int
+}
+
+// Undo reverts the idempotency keys and producer states of the atomic appends above the published
+// watermark, deletes their records above the archive's watermark w, and drops the key index. The
+// result is valid even after an error.
+func (l *Log) Undo(ctx context.Context, in State, w evtid.ID) (undone Undone, err error) {
+	keys := []string{l.stream.Key(), UndoKey(l.stream), IndexKey(l.stream)}
+	cmd := l.evalIn(in, undoScript, keys, positionOf(in.Published), positionOf(w))
+	for again := true; again; {
+		reply, err := query(ctx, l, "undo atomic appends to", cmd, redis.Values)
+		if err != nil {
+			return undone, err
+		}
+		if err := scan(reply, &again); err != nil {
+			return undone, err
+		}
+		for _, call := range reply[1:] {
+			if err := undone.add(call); err != nil {
+				return undone, err
+			}
+		}
+	}
+	return undone, nil
+}
+
+// add extends u by the records of an older call of atomic.lua.
+func (u *Undone) add(call any) error {
+	var firstEntry, lastEntry string
+	var records int
+	if err := scan(call, &firstEntry, &lastEntry, &records); err != nil {
+		return err
+	}
+	first, firstErr := idAtOrBelow(firstEntry)
+	last, lastErr := idAtOrBelow(lastEntry)
+	u.Span = Span{After: first.Prev(), To: evtid.Later(u.To, last)}
+	u.Records += records
+	return errors.Join(firstErr, lastErr)
+}
+
+// keysPerRestore is how many keys one script sets, so that it takes about two milliseconds.
+const keysPerRestore = 500
+
+// RestoreKeys restores the idempotency keys and producer states that archived records carry. The
+// records must be in ID order. expired is the time, on the Redis clock, of the records whose
+// idempotency keys expire now.
+func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], expired time.Time) error {
+	keys := []string{l.stream.Key()}
+	var args []any
+	flush := func() error {
+		cmd := l.evalIn(in, restoreKeysScript, keys, args...)
+		keys, args = keys[:1], args[:0]
+		return l.exec(ctx, "restore the idempotency keys of", cmd, nil)
+	}
+	for r, err := range records {
+		if err != nil {
+			return err
+		}
+		tag, ok := wire.ParseIdempotencyTag(r)
+		if !ok {
+			continue
+		}
+		keys = append(keys, IdempotencyKey(l.stream, tag.Hash))
+		args = append(args, r.ID.Entry()+" "+tag.Digest, max(1, millis(r.ID.Time().Sub(expired))))
+		if tag.Producer != "" {
+			keys = append(keys, ProducerKey(l.stream, tag.Producer))
+			args = append(args, paddedEntryID(r.ID)+" "+tag.Next, millis(producerTTL))
+		}
+		if len(keys) <= keysPerRestore {
+			continue
+		}
+		if err := flush(); err != nil {
+			return err
+		}
+	}
+	return flush()
+}

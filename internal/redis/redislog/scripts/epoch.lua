@@ -1,0 +1,33 @@
+-- The check that detects every loss of data in Redis (see epoch.go). This file is prepended to the
+-- scripts that use it. KEYS[1] is the live stream. The last key is the epoch hash, and is removed
+-- from KEYS.
+local MARKER = 'evtlog:epoch'
+local epoch_key = table.remove(KEYS)
+local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive')
+
+-- replication_id changes with each start and failover. It is '' if the server hides it.
+local function replication_id()
+  local info = redis.pcall('INFO', 'replication')
+  local at = type(info) == 'string' and info:find('master_replid:', 1, true)
+  return at and info:match('^%w+', at + 14) or ''
+end
+
+local function has_marker()
+  local failure = redis.pcall('XPENDING', KEYS[1], MARKER).err
+  if failure and failure:sub(1, 7) ~= 'NOGROUP' then redis.call('XPENDING', KEYS[1], MARKER) end -- raises the error
+  return not failure
+end
+
+-- epoch is '' unless it was begun on this server, for this stream key.
+local epoch, phase = stored[1], stored[3]
+if not epoch or not has_marker() then
+  epoch, phase = '', 'missing'
+elseif stored[2] ~= replication_id() then
+  epoch = ''
+  if phase == 'ready' then phase = 'checking' end
+end
+
+local NOT_READY = {err = 'RECOVERING the stream has not been compared with its archive yet'}
+
+-- After one write, Redis lets a script continue at its memory limit.
+local function ignore_memory_limit() redis.call('HDEL', epoch_key, '') end

@@ -1,0 +1,52 @@
+-- Undoes the newest atomic appends above the published watermark.
+--
+-- Each call of atomic.lua has one entry in the undo stream, under the last ID that the call wrote.
+-- The first field contains the call's first ID. Each further field is named after a Redis key that
+-- the call set, and contains the key's previous value or ''. All such values begin with the entry
+-- ID of the record that set them.
+--
+-- KEYS: live stream, undo, key index
+-- ARGV: the entry IDs of the published watermark and of the archive's watermark
+-- Reply: 1 if the script must be called again, or 0; then, for each call whose records were
+-- deleted, the first and the last ID and their number
+local live, undo, published, archived = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
+local groups, reply = groups_of(live), {1}
+
+-- budget limits the work, so that the script takes a few milliseconds.
+local budget = 500
+
+-- revert_key skips a value that a published record has set, because the watermark can lie between
+-- two appends of one call.
+local function revert_key(key, previous)
+  local ms, seq = (redis.call('GET', key) or '0-0'):match('^(%d+)%-0*(%d+)')
+  if not less(published, ms .. '-' .. seq) then return end
+  if previous == '' then return redis.call('DEL', key) end
+  redis.call('SET', key, previous, 'KEEPTTL')
+end
+
+local function delete_records(first, last)
+  local ids = {}
+  for i, entry in ipairs(redis.call('XRANGE', live, less(archived, first) and first or '(' .. archived, last)) do
+    ids[i] = entry[1]
+  end
+  if #ids == 0 then return end
+  for _, g in ipairs(groups) do redis.call('XACK', live, g.name, unpack(ids)) end
+  redis.call('XDEL', live, unpack(ids))
+  reply[#reply + 1] = {ids[1], ids[#ids], #ids}
+  budget = budget - #ids
+end
+
+while budget > 0 do
+  local entry = redis.call('XREVRANGE', undo, '+', '(' .. published, 'COUNT', 1)[1]
+  if not entry then
+    redis.call('UNLINK', undo, KEYS[3])
+    reply[1] = 0
+    break
+  end
+  local last, fields = entry[1], entry[2]
+  for i = #fields - 1, 3, -2 do revert_key(fields[i], fields[i + 1]) end
+  if less(archived, last) then delete_records(fields[2], last) end
+  redis.call('XDEL', undo, last)
+  budget = budget - #fields
+end
+return reply
