@@ -34,6 +34,7 @@ type Client struct {
 	spares   spareBuffers
 	closed   atomic.Bool
 	restarts atomic.Int64
+	hidesID  atomic.Bool
 	// watch polls the sentinels until stopWatch is called.
 	watch     sync.WaitGroup
 	stopWatch func()
@@ -111,7 +112,18 @@ func (c *Client) Dial(ctx context.Context, key, role string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.connect(ctx, addr, role)
+	conn, err := c.connect(ctx, addr, role)
+	if err != nil {
+		return nil, err
+	}
+	if !c.HidesReplicationID() {
+		return conn, nil
+	}
+	if err := c.askWitness(ctx, addr); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }
 
 // Address returns the address of the server that owns key. op names the operation in errors.
@@ -145,6 +157,7 @@ func (c *Client) Close() error {
 	defer c.mu.Unlock()
 	for _, p := range c.pools {
 		_ = p.Close()
+		p.witness.close()
 	}
 	return nil
 }
@@ -176,6 +189,8 @@ type pool struct {
 	// replicationID changes with each restart and failover of the server. It is protected by
 	// Client.mu.
 	replicationID string
+	// witness is used only if the server hides its replication ID.
+	witness witness
 }
 
 // At runs f once, on a pooled connection to addr. It waits while PoolSize connections are in use.
@@ -242,7 +257,6 @@ func (p *pool) check(ctx context.Context, idle redis.Conn, used time.Time) error
 }
 
 // dialPooled connects, and checks the server's version and identity, which a failover can change.
-// If a hosted server rejects INFO, every new connection is counted as a restart.
 func (c *Client) dialPooled(ctx context.Context, p *pool, addr string) (redis.Conn, error) {
 	conn, err := c.connect(ctx, addr, "commands")
 	if err != nil {
@@ -265,13 +279,27 @@ func (c *Client) dialPooled(ctx context.Context, p *pool, addr string) (redis.Co
 	if info.Mode() == "cluster" {
 		c.topology.markCluster()
 	}
+	if err := c.detectRestart(ctx, addr, info.Field("master_replid")); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// detectRestart updates [Client.Restarts] after a new connection has reported a replication ID, or "".
+func (c *Client) detectRestart(ctx context.Context, addr, id string) error {
+	if id == "" {
+		c.hidesID.Store(true)
+		return c.askWitness(ctx, addr)
+	}
+	p := c.pool(addr)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if id := info.Field("master_replid"); id == "" || id != p.replicationID {
+	if id != p.replicationID {
 		p.replicationID = id
 		c.restarts.Add(1)
 	}
-	return conn, nil
+	return nil
 }
 
 // pingInterval is how long a subscription may be silent before it sends a PING. After twice

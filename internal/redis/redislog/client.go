@@ -120,6 +120,8 @@ type Log struct {
 	stream keyspace.StreamName
 	// archived is true for a handle from [Client.ArchivedLog].
 	archived bool
+	// restartsSeen is the result of Restarts at the last call of endEpochAfterRestart.
+	restartsSeen atomic.Int64
 	// largestEntry is the size of the largest entry read so far, or 0 before the first read.
 	largestEntry atomic.Int64
 	// summarySize is the size of the last reply for a [Summary].

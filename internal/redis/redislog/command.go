@@ -96,7 +96,12 @@ func (l *Log) with(ctx context.Context, op string, f func(*session) error) error
 	if err := l.check(op); err != nil {
 		return err
 	}
-	return l.client.with(ctx, l.stream.Key(), l.op(op), f)
+	return l.client.with(ctx, l.stream.Key(), l.op(op), func(s *session) error {
+		if err := l.endEpochAfterRestart(s); err != nil {
+			return err
+		}
+		return f(s)
+	})
 }
 
 // exec runs one command on a pooled connection. A nil decode accepts any reply.
@@ -137,5 +142,10 @@ func (l *Log) dial(ctx context.Context, role, op string) (*session, error) {
 		return nil, err
 	}
 	conn.Op = l.op(op)
-	return &session{conn}, nil
+	s := &session{conn}
+	if err := conn.Within(ctx, func() error { return l.endEpochAfterRestart(s) }); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return s, nil
 }

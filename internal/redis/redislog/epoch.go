@@ -172,6 +172,21 @@ func (l *Log) EndEpoch(ctx context.Context) error {
 
 func (l *Log) endEpochCommand() command { return command{"HDEL", EpochKey(l.stream), "server"} }
 
+// endEpochAfterRestart replaces the comparison of replication IDs on a server that hides its ID. It
+// must run before any other command on a connection. The first call ends the epoch too, because the
+// server may have restarted before this process connected.
+func (l *Log) endEpochAfterRestart(s *session) error {
+	restarts := l.Restarts()
+	if !l.archived || !l.client.conns.HidesReplicationID() || restarts == l.restartsSeen.Load() {
+		return nil
+	}
+	if _, err := s.do(l.endEpochCommand()); err != nil {
+		return err
+	}
+	l.restartsSeen.Store(restarts)
+	return nil
+}
+
 // ForgetArchive ends the epoch, and lets the next recovery accept an archive with any identity.
 func (l *Log) ForgetArchive(ctx context.Context) error {
 	return l.exec(ctx, "end the epoch of", append(l.endEpochCommand(), "archive"), nil)
