@@ -1,23 +1,9 @@
-// Package committed is an exhaustive model of a protocol for committed reads and for recovery after
+// Package committed is an exhaustive model of the protocol for committed reads and for recovery after
 // Redis has lost data. It contains only tests.
 //
-// The model checks a design, and calls no code of the runtime. The runtime implements three of its
-// safeguards: readers stop at the watermark, a new ID requires proof from the archive, and the
-// archive accepts a block only after its predecessor. The runtime does not have the epoch or the
-// rollback yet, and docs/reference/limits.md lists the consequences.
-//
-// # The protocol
-//
-// The archive is the log, and Redis is a replica that may have diverged from it.
-//
-//  1. Redis stores a random epoch and the server's replication ID, and the stream key carries a
-//     marker. If one of them is missing or wrong, the stream is not ready.
-//  2. Every operation except a plain append requires a ready stream.
-//  3. An archiver publishes a watermark only in the epoch in which it read the records.
-//  4. Recovery compares Redis with the archive. If they differ, it starts a new epoch, rolls back
-//     unarchived atomic appends, and restores idempotency keys and group positions.
-//  5. With Commit, a consumer holds each record until the watermark covers it in the same epoch.
-//  6. A publisher gives a record a new ID only after proof that the old ID will never be archived.
+// The comment of package internal/engine/recovery explains the protocol. The model calls that
+// package's decisions (Needed, FirstPhase, Plan and Hold), and imitates the Lua scripts and the
+// publisher.
 //
 // # The model
 //

@@ -3,7 +3,12 @@ package committed
 import (
 	"fmt"
 	"math/bits"
+	"slices"
+	"strconv"
 
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/explore"
 )
 
@@ -63,21 +68,19 @@ const (
 	toPublish
 	toReadWatermark
 	toCompare
-	toFinish
-	toDiverge
-	toUndo
-	toRestoreKeys
-	toRestoreGroups
+	toPerform
 )
 
 type archiver struct {
 	next           archiverStep
 	epoch, prev, w uint8
 	run            set
+	// plan contains the remaining steps of a recovery, followed by zeros.
+	plan [5]recovery.Step
 }
 
 func (a archiver) rank() int {
-	return int(a.next)<<32 | int(a.epoch)<<24 | int(a.prev)<<16 | int(a.w)<<8 | int(a.run)
+	return int(a.plan[0])<<40 | int(a.next)<<32 | int(a.epoch)<<24 | int(a.prev)<<16 | int(a.w)<<8 | int(a.run)
 }
 
 type state struct {
@@ -124,12 +127,37 @@ type config struct {
 
 type step = explore.Step[state]
 
-// intact and isReady are the one check that all components share.
+// intact reports whether the stored epoch is current.
 func (c *config) intact(r redis) bool {
 	return r.epoch != 0 && (r.sameServer || c.noServerCheck) && (r.marker || c.noMarker)
 }
 
-func (c *config) isReady(r redis) bool { return c.intact(r) && r.phase == ready }
+// check is the model's counterpart of state.lua.
+func (c *config) check(r redis) redislog.State {
+	s := redislog.State{Phase: phases[r.phase], Published: ids[r.published]}
+	switch {
+	case c.intact(r):
+		s.Epoch = strconv.Itoa(int(r.epoch))
+	case r.epoch == 0 || !r.marker && !c.noMarker:
+		s.Phase = redislog.Missing
+	case r.phase == ready:
+		s.Phase = redislog.Checking
+	}
+	return s
+}
+
+func (c *config) isReady(r redis) bool { return c.check(r).Ready() }
+
+// phases and ids translate the model's compact values for package recovery.
+var (
+	phases = []redislog.Phase{ready: redislog.Ready, checking: redislog.Checking, diverged: redislog.Diverged}
+	ids    = func() (ids [maxID + 1]evtid.ID) {
+		for i := 1; i <= maxID; i++ {
+			ids[i] = ids[i-1].Next()
+		}
+		return ids
+	}()
+)
 
 // freshEpoch stands for a random value; normalize renames it.
 const freshEpoch = 7
@@ -328,14 +356,11 @@ func (c *config) begin(s *state, a *archiver) string {
 	r := &s.redis
 	switch run := r.entries.above(r.published); {
 	case !c.isReady(*r):
-		r.phase = max(r.phase, checking)
-		if r.epoch == 0 || !r.marker && !c.noMarker {
-			r.phase = diverged
-		}
+		r.phase = phase(slices.Index(phases, recovery.FirstPhase(c.check(*r).Phase)))
 		r.epoch, r.sameServer, r.marker = freshEpoch, true, true
 		*a = archiver{next: toReadWatermark, epoch: r.epoch, prev: r.published}
 		return "begins an epoch"
-	case r.published < s.archive.last(): // a batch read now would be rejected
+	case recovery.Needed(c.check(*r), ids[s.archive.last()]): // a batch read now would be rejected
 		*a = archiver{next: toReadWatermark, epoch: r.epoch, prev: r.published}
 		return "finds the archive ahead"
 	case run != 0:
@@ -348,19 +373,20 @@ func (c *config) begin(s *state, a *archiver) string {
 func (c *config) recoveryStep(s *state, a *archiver) string {
 	r := &s.redis
 	archived := s.archive.between(a.prev, a.w)
-	switch a.next {
-	case toCompare:
+	if a.next == toCompare {
 		same := r.entries.between(a.prev, a.w) == archived
 		if c.noCompare {
 			same = r.entries.has(a.w) || archived == 0
 		}
-		if same && r.phase != diverged {
-			a.next = toFinish
-			return "finds that Redis matches"
-		}
-		a.next = toDiverge
-		return "finds that Redis differs"
-	case toDiverge:
+		a.next = toPerform
+		copy(a.plan[:], recovery.Plan(phases[r.phase], same))
+		return "compares Redis with the archive"
+	}
+	step := a.plan[0]
+	copy(a.plan[:], a.plan[1:])
+	a.plan[len(a.plan)-1] = 0
+	switch step {
+	case recovery.Diverge:
 		r.phase, r.epoch, a.epoch = diverged, freshEpoch, freshEpoch
 		if !c.noSetID {
 			r.lastID = max(r.lastID, a.w)
@@ -368,9 +394,8 @@ func (c *config) recoveryStep(s *state, a *archiver) string {
 		if !c.noTrimMark {
 			r.trimMark = max(r.trimMark, a.w)
 		}
-		a.next = toUndo
 		return "raises the last id and the trim mark"
-	case toUndo:
+	case recovery.Undo:
 		if !c.noUndo {
 			if c.wantNoUndo && r.entries&r.undo.above(a.w) != 0 {
 				s.broken = undoneAfterAck
@@ -381,16 +406,18 @@ func (c *config) recoveryStep(s *state, a *archiver) string {
 			}
 		}
 		r.undo = 0
-		a.next = toRestoreKeys
 		return "rolls back"
-	case toRestoreKeys:
+	case recovery.RestoreKeys:
 		if id := (archived & s.keyed).last(); id != 0 && !c.noKeyRestore {
 			r.once = id
 		}
-		a.next = toRestoreGroups
 		return "restores idempotency keys"
-	case toRestoreGroups:
-		r.group, r.position = c.group, min(s.stored, a.w)
+	case recovery.RestoreGroups:
+		if r.phase == diverged {
+			r.group, r.position = c.group, min(s.stored, a.w)
+		}
+		return "restores the group"
+	case recovery.Finish:
 	}
 	r.published, r.undo, r.phase = a.w, r.undo.above(a.w), ready
 	*a = archiver{}
@@ -416,6 +443,11 @@ func (c *config) memberStep(s *state) (what string, id uint8) {
 	r := &s.redis
 	holds := c.commit && !c.noReadBound
 	id = s.held
+	read := redislog.State{Phase: redislog.Ready, Epoch: strconv.Itoa(int(s.heldEpoch))}
+	if c.noReleaseCheck {
+		read = c.check(*r)
+	}
+	verdict := recovery.Hold(read, c.check(*r), ids[id])
 	switch {
 	case !r.group, holds && !c.isReady(*r):
 		return "", 0
@@ -428,10 +460,10 @@ func (c *config) memberStep(s *state) (what string, id uint8) {
 			s.held, s.heldEpoch = id, r.epoch
 			return "reads and holds", id
 		}
-	case s.heldEpoch != r.epoch && !c.noReleaseCheck:
+	case verdict == recovery.Discard:
 		s.held, s.heldEpoch = 0, 0
 		return "discards", id
-	case r.published < id:
+	case verdict == recovery.Wait:
 		return "", 0
 	}
 	s.held, s.heldEpoch = 0, 0
