@@ -57,7 +57,7 @@ starts a private redis-server, or the in-process Redis if redis-server is not in
 	cmd.Flags().BoolVar(&shown, "until-shown", false, "stop after the archive has been read and a killed consumer has recovered")
 	_ = cmd.Flags().MarkHidden("until-shown") // for tests
 	a.addOutputFlag(cmd, "table")
-	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoChild("writer", demo.Writer), a.demoNodeCommand())
+	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoWriterCommand(), a.demoNodeCommand())
 	return cmd
 }
 
@@ -134,6 +134,15 @@ func (a *app) demoChild(name string, run func(ctx context.Context, url, queue st
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "queue of the demo's streams")
+	return cmd
+}
+
+func (a *app) demoWriterCommand() *cobra.Command {
+	var nodes []string
+	cmd := a.demoChild("writer", func(ctx context.Context, url, queue string, out io.Writer) error {
+		return demo.Writer(ctx, url, queue, nodes, out)
+	})
+	cmd.Flags().StringSliceVar(&nodes, "nodes", nil, "addresses of the archive nodes")
 	return cmd
 }
 

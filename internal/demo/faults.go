@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -45,7 +46,7 @@ func (d *demo) newFaults() *faults {
 		{Name: "Disconnect Redis for 3 s", Line: "Drops the players' connections to Redis, as in a network outage.", run: d.disconnectRedis},
 		{Name: "Start a second writer", Line: "Starts another process that appends to the same stream.", run: d.secondWriter},
 		{Name: "Pause a group until it lags", Line: "Pauses the audit group until its unread records are trimmed from Redis.", run: d.pauseGroup},
-		{Name: "Wipe Redis", Line: "Waits for the archive, then deletes the demo's records and groups from Redis.", run: d.wipeRedis, exclusive: true},
+		{Name: "Wipe Redis", Line: "Deletes the demo's records and groups from Redis while the players keep appending.", run: d.wipeRedis, exclusive: true},
 	}}
 }
 
@@ -123,7 +124,7 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 	began := time.Now()
 	old.Kill()
 	d.mark(old.id+" killed", true)
-	say("The leader is down. New records stay in Redis while the other two nodes elect a new leader.")
+	say("The leader is down. Appends wait while the other two nodes elect a new leader.")
 	err = waitUntil(ctx, "a new leader is elected", func() bool {
 		next = d.store.leader(ctx)
 		return next != nil && next != old
@@ -132,7 +133,7 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 		return "", err
 	}
 	took := time.Since(began).Seconds()
-	say("%s became the leader after %.1f s and is archiving the backlog from Redis.", next.id, took)
+	say("%s became the leader after %.1f s, and appends continue.", next.id, took)
 	d.pauseForReader(2 * time.Second)
 	if err := old.start(); err != nil {
 		return "", err
@@ -149,7 +150,7 @@ func (d *demo) disconnectRedis(ctx context.Context, say func(string, ...any)) (s
 	const outage = 3 * time.Second
 	d.gate.disconnect(outage)
 	d.mark("Redis disconnected", true)
-	say("Appends are waiting, because a record is acknowledged only after Redis has stored it.")
+	say("Appends are waiting, because a record is acknowledged only after Redis and the archive have stored it.")
 	before := d.checker.totals().Appended
 	d.pauseForReader(outage)
 	err := d.awaitBots(ctx, "appends continue", func() bool { return d.checker.totals().Appended > before+10 })
@@ -158,7 +159,7 @@ func (d *demo) disconnectRedis(ctx context.Context, say func(string, ...any)) (s
 
 func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (string, error) {
 	n := 0
-	p, err := startProcess(d.cfg.Child(d.srv.URL, "writer", "--queue", d.queue), func(word, id string) {
+	p, err := startProcess(d.cfg.Child(d.srv.URL, "writer", "--queue", d.queue, "--nodes", strings.Join(d.store.addresses(), ",")), func(word, id string) {
 		if appended, err := evtid.Parse(id); word == lineAppended && err == nil {
 			d.checker.addReceipt(appended)
 			n++
@@ -273,39 +274,27 @@ func (d *demo) awaitBots(ctx context.Context, what string, holds func() bool) er
 	})
 }
 
-// wipeRedis deletes the demo's streams and groups from Redis, and reads the records back from the
-// archive. It first waits for the archive, because unarchived records would be lost.
+// wipeRedis deletes the demo's streams and groups from Redis while the bots keep appending, and then
+// checks that every acknowledged record can still be read.
 func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string, error) {
-	say("Appends are paused until every record is archived. Otherwise the wipe would lose about one second of records.")
-	n := int64(0)
-	err := d.holdAppends(func() error {
-		for _, s := range d.rt.Streams() {
-			if err := retry(ctx, "every record is archived", s.ArchiveAndTrim); err != nil {
-				return err
-			}
-		}
-		if err := d.deleteStreams(ctx); err != nil {
-			return err
-		}
-		d.mark("Redis wiped", true)
-		for _, err := range d.feed.Read(ctx, evtlog.Window{}) {
-			if err != nil {
-				return err
-			}
-			n++
-		}
-		if receipts := int64(d.checker.totals().Appended); n < receipts {
-			return fmt.Errorf("the replay returned only %d of %s", n, records(receipts))
-		}
-		say("Redis is now empty, but a replay still returns %s from the archive.", records(n))
-		d.pauseForReader(2 * time.Second)
-		return nil
-	})
-	if err != nil {
+	if err := d.deleteStreams(ctx); err != nil {
 		return "", err
 	}
-	err = d.awaitBots(ctx, "all groups continue", func() bool { return int64(d.checker.totals().Handled) > n })
-	return fmt.Sprintf("The archive returned all %s, and the groups continued. Any record that was not yet archived would have been lost.", records(n)), err
+	d.mark("Redis wiped", true)
+	say("Redis has lost the stream. evtlog is restoring the stream and its groups from the archive.")
+	receipts, n := d.checker.totals().Appended, 0
+	for _, err := range d.feed.Read(ctx, evtlog.Window{}) {
+		if err != nil {
+			return "", err
+		}
+		n++
+	}
+	if n < receipts {
+		return "", fmt.Errorf("the replay returned only %d of %s", n, records(int64(receipts)))
+	}
+	d.pauseForReader(2 * time.Second)
+	err := d.awaitBots(ctx, "all groups continue", func() bool { return d.checker.totals().Handled > n })
+	return fmt.Sprintf("All %s survived, and the groups continued. With Commit, an append is acknowledged only once it is archived.", records(int64(n))), err
 }
 
 // gate dials this process's connections to Redis, so that it can simulate a network outage.
