@@ -31,7 +31,7 @@ type actor struct {
 }
 
 func (a *actor) severity() int {
-	return slices.Index([]string{"ready", "starting", "degraded", "stopped", "failed"}, a.State)
+	return slices.Index([]string{"ready", "starting", "recovering", "degraded", "stopped", "failed"}, a.State)
 }
 
 // serveComponents serves GET components[?find=feed].

@@ -54,6 +54,11 @@ func markOf(e notice.Notice, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 			return Mark{e.Stream, "records may be lost", true}, true
 		}
 		return Mark{e.Stream, "records lost", true}, true
+	case notice.Recovered:
+		if e.Diverged {
+			return Mark{e.Stream, "restored from the archive", true}, true
+		}
+		return Mark{e.Stream, "recovered", false}, true
 	case notice.GroupStartedAtEnd:
 		return Mark{e.Stream, e.Group + " started at the end", false}, true
 	case notice.GroupRecreated:

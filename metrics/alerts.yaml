@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "An evtlog component on {{ $labels.instance }} is degraded"
           description: "Common causes are an unavailable storage tier and a paused group. Check the log or the Components page of the console."
+      - alert: EvtlogRecoveryStuck
+        expr: max by (job, stream) (evtlog_stream_recovering) > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "Stream {{ $labels.stream }} is waiting for recovery"
+          description: "Reads, consumers and atomic appends are blocked until Redis has been compared with the archive. Run evtlog doctor to see what the stream is waiting for."
       - alert: EvtlogAppendsFail
         expr: rate(evtlog_publish_errors_total[2m]) > 0
         for: 3m

@@ -65,6 +65,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	s := newSamples(c.rt.Streams())
 	c.pings.collect(s, c.rt)
 	c.collectHealth(s)
+	c.collectRecovery(s)
 	c.collectAppends(s)
 	c.collectEntities(s)
 	c.collectConsumers(s)
@@ -90,6 +91,37 @@ func (c *runtimeCollector) collectHealth(s *samples) {
 		}
 	}
 	s.add(warnings, float64(len(c.rt.ServerWarnings())))
+}
+
+// These are the results of a recovery.
+const resultMatched, resultRestored = "matched", "restored"
+
+func (c *runtimeCollector) collectRecovery(s *samples) {
+	waiting := map[*runtime.Stream]bool{}
+	for _, component := range c.rt.Health().Components {
+		if component.State == notice.Recovering {
+			waiting[c.streamOf(component.Path)] = true
+		}
+	}
+	for _, log := range c.rt.Streams() {
+		stream := s.streamLabel(log.Name())
+		s.add(recovering, boolToFloat(waiting[log]), stream)
+		if log.Admin().Archive() != nil {
+			s.add(recoveries, 0, stream, resultMatched)
+			s.add(recoveries, 0, stream, resultRestored)
+		}
+	}
+}
+
+// streamOf returns the open stream to which a component belongs, or nil.
+func (c *runtimeCollector) streamOf(component string) *runtime.Stream {
+	path := strings.TrimPrefix(component, "stream/")
+	for i := strings.LastIndexByte(path, '/'); i > 0; i = strings.LastIndexByte(path[:i], '/') {
+		if stream := c.rt.Stream(evtlog.StreamName(path[:i])); stream != nil {
+			return stream
+		}
+	}
+	return nil
 }
 
 func (c *runtimeCollector) collectAppends(s *samples) {
@@ -196,6 +228,7 @@ type noticeCounts struct {
 type streamCounts struct {
 	archivedBatches, archivedRecords, trimmedRecords int64
 	lostRanges                                       map[string]int // by group, "" for all readers
+	recoveries                                       map[string]int // by result
 }
 
 func newNoticeCounts() *noticeCounts {
@@ -204,7 +237,7 @@ func newNoticeCounts() *noticeCounts {
 
 func (c *noticeCounts) stream(name evtlog.StreamName) *streamCounts {
 	if c.streams[name] == nil {
-		c.streams[name] = &streamCounts{lostRanges: map[string]int{}}
+		c.streams[name] = &streamCounts{lostRanges: map[string]int{}, recoveries: map[string]int{}}
 	}
 	return c.streams[name]
 }
@@ -221,6 +254,12 @@ func (c *noticeCounts) count(e notice.Notice) {
 		c.stream(e.Stream).trimmedRecords += e.Removed
 	case notice.Lost:
 		c.stream(e.Stream).lostRanges[e.Group]++
+	case notice.Recovered:
+		result := resultMatched
+		if e.Diverged {
+			result = resultRestored
+		}
+		c.stream(e.Stream).recoveries[result]++
 	case notice.Restarted:
 		c.restarts[componentRole(e.Component)]++
 	}
@@ -234,6 +273,9 @@ func (c *noticeCounts) collect(s *samples) {
 		s.add(archiveAppends, float64(n.archivedBatches), streamLabel)
 		s.add(archivedRecords, float64(n.archivedRecords), streamLabel)
 		s.add(trimmed, float64(n.trimmedRecords), streamLabel)
+		for result, count := range n.recoveries {
+			s.add(recoveries, float64(count), streamLabel, result)
+		}
 		for group, ranges := range n.lostRanges {
 			s.add(lost, float64(ranges), streamLabel, group)
 		}

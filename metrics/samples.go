@@ -73,8 +73,11 @@ var (
 	trimmed         = runtimeMetrics.define(counter, "trimmed_total", "Number of records trimmed from Redis by this process.", "stream")
 	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Number of ID ranges reported as lost or possibly lost. The group label is empty if the loss affects all readers.", "stream", "group")
 
+	recoveries = runtimeMetrics.define(counter, "recoveries_total", "Number of recoveries finished by this process. The result is matched (Redis still agreed with the archive) or restored (Redis had lost data).", "stream", "result")
+	recovering = runtimeMetrics.define(gauge, "stream_recovering", "Whether the stream is waiting for recovery in this process (1) or not (0).", "stream")
+
 	tierUp       = runtimeMetrics.define(gauge, "tier_up", "Whether the storage tier (redis, archive or bucket) answered the latest ping within 5 seconds (1) or not (0).", "tier")
-	components   = runtimeMetrics.define(gauge, "components", "Number of runtime components in each state: starting, ready, degraded, failed or stopped.", "state")
+	components   = runtimeMetrics.define(gauge, "components", "Number of runtime components in each state: starting, ready, recovering, degraded, failed or stopped.", "state")
 	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Number of component restarts. The actor label is a role such as archiver or consumer, or task/NAME for a supervised task.", "actor")
 	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Number of unsafe Redis settings detected.")
 	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Number of background reads for these metrics whose latest attempt failed. The affected series keep their previous values.")

@@ -44,6 +44,10 @@ const (
 	Starting State = iota
 	// Ready means that the component is working normally.
 	Ready
+	// Recovering means that the component is waiting for its stream's recovery, because Redis may
+	// have lost data. The component's error wraps [evtlog.ErrRecovering], and names any fault that
+	// blocks the recovery, such as an unavailable archive.
+	Recovering
 	// Degraded means that the component is running, but is affected by a fault such as a lost
 	// connection.
 	Degraded
@@ -56,7 +60,7 @@ const (
 
 // String returns the name of the state in lower case, such as "ready".
 func (s State) String() string {
-	names := [...]string{"starting", "ready", "degraded", "failed", "stopped"}
+	names := [...]string{"starting", "ready", "recovering", "degraded", "failed", "stopped"}
 	if int(s) < len(names) {
 		return names[s]
 	}
@@ -73,7 +77,7 @@ type StateChanged struct {
 	Component string
 	// State is the new state.
 	State State
-	// Err is the cause of a Degraded or Failed state.
+	// Err is the cause of a Recovering, Degraded or Failed state.
 	Err error
 }
 

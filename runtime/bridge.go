@@ -5,6 +5,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 )
 
 // init provides the functions of package bridge, which documents them.
@@ -20,6 +21,12 @@ func init() { //nolint:gochecknoinits // the only way to share these functions w
 	}
 	bridge.ServeLaggingGroups = func(ctx context.Context, stream any) error {
 		return stream.(*Stream).serveLaggingGroups(ctx)
+	}
+	bridge.OpenAsStored = func(ctx context.Context, rt, config any) (any, error) {
+		return rt.(*Runtime).openAsStored(ctx, config.(StreamConfig))
+	}
+	bridge.RecoveryStatus = func(ctx context.Context, stream any) (recovery.Status, error) {
+		return stream.(*Stream).recovery.Status(ctx)
 	}
 	bridge.Pings = func(rt any) map[string]func(context.Context) error {
 		return rt.(*Runtime).pings()

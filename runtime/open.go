@@ -178,10 +178,9 @@ func (s *Stream) expireAtOpen(ctx context.Context) {
 	if s.cfg.Expire == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, openExpiryTimeout)
-	defer cancel()
 	for _, stream := range []*Stream{s, s.Dead()} {
-		if err := stream.restoreAndExpire(ctx, s.cfg.Expire); err != nil {
+		expire := func(ctx context.Context) error { return stream.restoreAndExpire(ctx, s.cfg.Expire) }
+		if err := s.rt.firstExpiries.run(ctx, openExpiryTimeout, expire); err != nil {
 			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "err", err)
 		}
 	}

@@ -26,6 +26,7 @@ func (s *Stream) newRecoverer(source *Stream) *recovery.Recoverer {
 	}
 	cfg.Archive, cfg.Snapshots = s.archive, s.positions
 	switch {
+	case s.cfg.keepsStored:
 	case s.role == writerRole:
 		cfg.Settings = new(s.ownSettings())
 	case source != nil && source.role == writerRole:
@@ -57,9 +58,10 @@ func (s *Stream) checkSettings(ctx context.Context) error {
 	if s.archive == nil {
 		return s.checkWithoutArchive(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
-	defer cancel()
-	err := s.recovery.Verify(ctx)
+	err := s.recovery.VerifyInRedis(ctx)
+	if err == nil {
+		err = s.rt.verifications.run(ctx, settingsTimeout, s.recovery.Verify)
+	}
 	if errors.As(err, new(*recovery.SettingsError)) {
 		return err
 	}

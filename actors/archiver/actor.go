@@ -129,7 +129,7 @@ func (a *Archiver) Err() error {
 	if c == nil {
 		return nil
 	}
-	if node := c.Node(); node.State == notice.Degraded {
+	if node := c.Node(); node.State == notice.Degraded || node.State == notice.Recovering {
 		return node.Err
 	}
 	return nil

@@ -140,7 +140,7 @@ func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*r
 		if err != nil {
 			return err
 		}
-		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name})
+		s, err := operation.OpenAsStored(ctx, rt, runtime.StreamConfig{Name: name})
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -14,10 +15,12 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/doctor"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return parentCommand("stream", "List, inspect, trim or delete streams", a.streamListCommand(), a.streamInfoCommand(), a.streamTrimCommand(), a.streamDeleteCommand())
+	return parentCommand("stream", "List, inspect, configure, trim or delete streams",
+		a.streamListCommand(), a.streamInfoCommand(), a.streamConfigureCommand(), a.streamTrimCommand(), a.streamDeleteCommand())
 }
 
 func (a *app) streamListCommand() *cobra.Command {
@@ -124,6 +127,73 @@ type streamView struct {
 	Groups       int64             `json:"groups"`
 
 	ArchiveRecords uint64 `json:"archive_records,omitempty"`
+}
+
+func (a *app) streamConfigureCommand() *cobra.Command {
+	var (
+		names      arguments
+		configure  operation.Configure
+		durability string
+	)
+	cmd := &cobra.Command{
+		Use:   "configure",
+		Short: "Show or change the stored settings of a stream",
+		Long: `An archived stream stores its durability and its idempotency window, and rejects a writer
+that is configured differently. Without --durability or --idempotency-window, this
+command only shows the stored settings.
+
+To change a setting, stop the stream's writers, run this command, and start the writers
+with the new configuration. Readers and consumers can keep running. With the in-process
+Redis you only need to change the configuration, which replaces the stored settings.`,
+		Example: `  evtlog stream configure shop/orders --data events
+  evtlog stream configure shop/orders --data events --durability commit`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			configure.Stream = names.stream
+			if cmd.Flags().Changed("durability") {
+				if durability != "commit" && durability != "default" {
+					return usageError(errors.New("unknown --durability; use commit, or default (which also allows batch:N in a writer's configuration)"))
+				}
+				configure.Commit = new(durability == "commit")
+			}
+			if cmd.Flags().Changed("idempotency-window") {
+				if err := checkPositive("idempotency-window", configure.IdempotencyWindow); err != nil {
+					return err
+				}
+			}
+			settings, err := execute(cmd.Context(), a, configure)
+			if err != nil {
+				return err
+			}
+			return a.showSettings(names.stream, settings)
+		},
+	}
+	a.declareArgs(cmd, &names, "STREAM")
+	cmd.Flags().StringVar(&durability, "durability", "", "new `durability`: commit, or default (which also allows batch durability)")
+	cmd.Flags().DurationVar(&configure.IdempotencyWindow, "idempotency-window", 0, "how long an idempotency key is remembered, such as 5m or 1d")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "store the settings in")
+	a.addOutputFlag(cmd, "table")
+	return cmd
+}
+
+// settingsView is the output of "stream configure". Both settings are "" if none are stored.
+type settingsView struct {
+	Stream            evtlog.StreamName `json:"stream"`
+	Durability        string            `json:"durability"`
+	IdempotencyWindow string            `json:"idempotency_window"`
+}
+
+func (a *app) showSettings(stream evtlog.StreamName, s runtime.Settings) error {
+	v := settingsView{Stream: stream}
+	if s != (runtime.Settings{}) {
+		v.Durability, v.IdempotencyWindow = "default", s.IdempotencyWindow.String()
+	}
+	if s.Commit {
+		v.Durability = "commit"
+	}
+	return a.printObject(v, [][2]string{
+		{"stream", string(stream)}, {"durability", cmp.Or(v.Durability, "not stored")}, {"idempotency window", cmp.Or(v.IdempotencyWindow, "not stored")},
+	})
 }
 
 // trimmedView is the output of "stream trim".

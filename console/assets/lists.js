@@ -101,7 +101,7 @@ export function archiveScreen() {
   };
 }
 
-const LEVELS = { failed: "bad", stopped: "bad", degraded: "warn", starting: "unknown", ready: "ok" };
+const LEVELS = { failed: "bad", stopped: "bad", degraded: "warn", recovering: "warn", starting: "unknown", ready: "ok" };
 
 // componentsScreen shows the tree of actors. In a large tree, only unhealthy parents start
 // expanded.

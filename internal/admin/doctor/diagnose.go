@@ -83,6 +83,13 @@ func diagnoseServer(i redislog.ServerInfo) []Diagnosis {
 		role = failed("role", "Redis runs in "+i.Mode+" mode, which is not supported", "connect to a standalone primary or a Redis Cluster")
 	}
 	list := []Diagnosis{version, role, diagnosePersistence(i), diagnoseEviction(i)}
+	if i.HidesReplicationID {
+		list = append(list, Diagnosis{
+			Check: "replication ID", State: Warning,
+			Detail: "Redis hides its replication ID, so evtlog notices a restart or failover only if connections break, and the guarantee of commit durability does not hold behind a proxy that hides failovers",
+			Next:   "allow the Redis user to run INFO, or connect without the proxy",
+		})
+	}
 	for _, warning := range i.Warnings {
 		alreadyReported := strings.Contains(warning, "maxmemory-policy") || strings.Contains(warning, "set appendonly yes")
 		if !alreadyReported && version.State == OK && role.State == OK {

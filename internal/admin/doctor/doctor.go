@@ -105,7 +105,7 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
 	}
-	list = append(list, c.checkStreams(ctx, subject.System, rt)...)
+	list = append(list, c.checkStreams(ctx, subject, rt)...)
 	if c.Stream != "" && c.Stream.Adopted() && subject.CanAccess(c.Stream) {
 		list = append(list, checkAdoption(ctx, redis.Log(c.Stream))...)
 	}
@@ -159,13 +159,19 @@ func checkServers(ctx context.Context, redis *redislog.Client) (list []Diagnosis
 }
 
 // checkStreams checks c.Stream and its dead-letter stream, or all streams if c.Stream is empty.
-func (c Checkup) checkStreams(ctx context.Context, sys *operation.System, rt *runtime.Runtime) (list []Diagnosis) {
+func (c Checkup) checkStreams(ctx context.Context, subject Subject, rt *runtime.Runtime) (list []Diagnosis) {
+	sys := subject.System
+	faults := recoveryFaults(rt.Health())
 	names, err := c.streams(ctx, sys, rt)
 	if err != nil {
 		return []Diagnosis{failedWith("streams", err)}
 	}
 	for _, name := range names {
 		err := sys.Visit(ctx, name, func(s *runtime.Stream) error {
+			if d, usable := subject.checkRecovery(ctx, s, faults[name]); !usable {
+				list = append(list, d) // the other checks would run the recovery, or wait for it
+				return nil
+			}
 			found, err := checkStream(ctx, sys, s, name == c.Stream)
 			list = append(list, found...)
 			if err != nil {

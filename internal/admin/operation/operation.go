@@ -189,7 +189,7 @@ func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, suitable
 		return err
 	}
 	defer rt.Observe(sys.warnings.observerFor(cfg.Name))()
-	s, err := rt.Open(ctx, cfg)
+	s, err := OpenAsStored(ctx, rt, cfg)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 )
 
 var (
@@ -26,6 +27,14 @@ var (
 	// ServeLaggingGroups makes a read-only *runtime.Stream fetch trimmed records for the groups of other
 	// processes until it is closed. A stream that is written or consumed does that anyway.
 	ServeLaggingGroups func(ctx context.Context, stream any) error
+
+	// OpenAsStored is Runtime.Open for callers that do not know the stream's settings, such as commands. It uses
+	// the stored settings, never changes them, and detects an external archive. It takes a *runtime.Runtime and a
+	// runtime.StreamConfig, and returns a *runtime.Stream, which is a nil pointer after an error.
+	OpenAsStored func(ctx context.Context, runtime, config any) (any, error)
+
+	// RecoveryStatus reports whether a *runtime.Stream is waiting for recovery. It changes nothing.
+	RecoveryStatus func(ctx context.Context, stream any) (recovery.Status, error)
 
 	// Pings returns a connectivity check for each storage tier that a *runtime.Runtime uses, under the names
 	// "redis", "archive" and "bucket". Call each check with a deadline.

@@ -54,7 +54,7 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 	}
 	if r.cfg.Archive == nil {
 		if state.Exists && r.log.NeedsRecovery(state) {
-			return activity.WaitingError{Reason: waitingFor(errNoPeer)}
+			return activity.WaitingError{Reason: peerWait(self.Component.Node())}
 		}
 		return nil
 	}
@@ -68,6 +68,15 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 	}
 	_, err = r.AwaitReadable(ctx)
 	return err
+}
+
+// peerWait explains the wait of a process without the archive. Only a long wait is a fault, because
+// the process that has the archive needs a moment after every restart of Redis.
+func peerWait(health supervise.Node) error {
+	if health.State == notice.Recovering && time.Since(health.Since) >= peerTimeout {
+		return waitingFor(errNoPeer)
+	}
+	return evtlog.ErrRecovering
 }
 
 // reportIfSlow reports the stream as recovering, unless stop is called within reportAfter.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
@@ -71,4 +72,4 @@ func durabilityName(s redislog.Settings) string {
 var errNoPeer = errors.New("this process has no archive, and no other process has recovered the stream; start a process that writes the stream with its archive")
 
 // waitingFor explains why the stream is still not ready.
-func waitingFor(cause error) error { return fmt.Errorf("%w: %w", evtlog.ErrRecovering, cause) }
+func waitingFor(cause error) error { return &supervise.BlockedRecoveryError{Fault: cause} }

@@ -181,14 +181,21 @@ func (r *Recoverer) Verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	g := goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter}
-	if state.Ready() { // this check works even while the archive is unavailable
-		if err := g.checkSettings(r.stream, state.Settings); err != nil {
-			return err
-		}
-	}
-	_, err = r.checkArchive(ctx, state, g)
+	_, err = r.checkArchive(ctx, state, goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter})
 	return err
+}
+
+// VerifyInRedis is the part of [Recoverer.Verify] that works while the archive is unavailable. It
+// compares the settings with their copy in Redis, if the stream is ready.
+func (r *Recoverer) VerifyInRedis(ctx context.Context) error {
+	state, err := r.log.State(ctx)
+	if err != nil {
+		return err
+	}
+	if !state.Ready() {
+		return nil
+	}
+	return goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter}.checkSettings(r.stream, state.Settings)
 }
 
 // initialisation says whether to begin the first epoch of a stream that the archive does not contain.

@@ -103,3 +103,28 @@ func (p *procedure) reportUnarchived(ctx context.Context, span redislog.Span) er
 	}
 	return nil
 }
+
+// Status tells an operator whether a stream is waiting for recovery.
+type Status struct {
+	// Reason says why the stream needs recovery. It is empty if the stream is not waiting.
+	Reason string
+	// Fault is the error that a recovery with this process's archive would return, or nil.
+	Fault error
+}
+
+// Status examines the stream. It changes nothing, and does not wait for a recovery.
+func (r *Recoverer) Status(ctx context.Context) (s Status, _ error) {
+	state, err := r.log.State(ctx)
+	if err != nil {
+		return s, err
+	}
+	var archived archiveState
+	if r.cfg.Archive != nil {
+		archived, s.Fault = r.checkArchive(ctx, state, goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter})
+	}
+	isArchived := state.Phase != redislog.Missing || state.Settings.Archive != "" || !archived.isBlank()
+	if isArchived && !state.Ready() {
+		s.Reason = Reason(state.Phase)
+	}
+	return s, nil
+}

@@ -41,6 +41,7 @@ type Component struct {
 	history            restartHistory // only the parent's strategy uses it
 	stopOnce           sync.Once
 	reporting          sync.Mutex // emits notices in the order of the state changes
+	logged             logLevels  // protected by reporting
 
 	// The following fields are protected by System.mu.
 	node         Node

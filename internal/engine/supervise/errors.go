@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"strings"
+
+	"github.com/evtlog/evtlog"
 )
 
 // ErrNameInUse is returned by Start when the parent already has a child with the same name.
@@ -105,3 +107,15 @@ func (e *StopError) Error() string {
 
 // Unwrap returns Err.
 func (e *StopError) Unwrap() error { return e.Err }
+
+// BlockedRecoveryError reports that a fault keeps a stream's recovery from finishing. A component
+// that reports it is logged with a warning, whereas a plain [evtlog.ErrRecovering] is routine.
+type BlockedRecoveryError struct{ Fault error }
+
+// Error implements error.
+func (e *BlockedRecoveryError) Error() string {
+	return fmt.Sprintf("%v: %v", evtlog.ErrRecovering, e.Fault)
+}
+
+// Unwrap returns [evtlog.ErrRecovering] and the fault.
+func (e *BlockedRecoveryError) Unwrap() []error { return []error{evtlog.ErrRecovering, e.Fault} }

@@ -191,10 +191,13 @@ func (s *Self) Ready() {
 	}
 }
 
-// Report sets the actor's health without restarting it. An error sets the state to Degraded, and
-// nil sets it back to Ready if [Self.Ready] has been called.
+// Report sets the actor's health without restarting it. An error sets the state to Degraded, or
+// to Recovering if it wraps [evtlog.ErrRecovering]. A nil error sets it back to Ready if
+// [Self.Ready] has been called.
 func (s *Self) Report(err error) {
 	switch {
+	case errors.Is(err, evtlog.ErrRecovering):
+		s.Component.setState(s.ctx, notice.Recovering, err)
 	case err != nil:
 		s.Component.setState(s.ctx, notice.Degraded, err)
 	case s.readyAt.Load() != nil:

@@ -3,6 +3,7 @@ package supervise
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -141,26 +142,39 @@ func (c *Component) setState(ctx context.Context, state notice.State, err error)
 			c.node.Err = err
 		}
 	})
-	if before == state {
-		return
+	changed := before != state
+	level := c.logged.next(state, err)
+	if changed || level > slog.LevelDebug {
+		attrs := []any{"component", c.path}
+		if err != nil {
+			attrs = append(attrs, "err", err, StackAttr(err))
+		}
+		c.system.log(level, "component "+state.String(), attrs...)
 	}
-	attrs := []any{"component", c.path}
-	if err != nil {
-		attrs = append(attrs, "err", err, StackAttr(err))
+	if changed {
+		c.system.emit(notice.StateChanged{Component: c.path, State: state, Err: err})
 	}
-	c.system.log(levelOf(before, state), "component "+state.String(), attrs...)
-	c.system.emit(notice.StateChanged{Component: c.path, State: state, Err: err})
 }
 
-// levelOf returns the log level of a state change. Normal starts and stops are logged at debug
-// level.
-func levelOf(before, state notice.State) slog.Level {
+// logLevels chooses the log levels of one component's states, so that a fault and its end are each
+// logged once. Normal starts, stops and recoveries are logged at debug level.
+type logLevels struct {
+	// faulty is true from a fault until the component is ready again. faultState is that fault's state.
+	faulty     bool
+	faultState notice.State
+}
+
+func (l *logLevels) next(state notice.State, err error) slog.Level {
 	switch {
-	case state == notice.Degraded:
-		return slog.LevelWarn
+	case l.faulty && state == l.faultState:
 	case state == notice.Failed:
+		*l = logLevels{faulty: true, faultState: state}
 		return slog.LevelError
-	case state == notice.Ready && before == notice.Degraded:
+	case state == notice.Degraded, errors.As(err, new(*BlockedRecoveryError)):
+		*l = logLevels{faulty: true, faultState: state}
+		return slog.LevelWarn
+	case state == notice.Ready && l.faulty:
+		*l = logLevels{}
 		return slog.LevelInfo
 	}
 	return slog.LevelDebug

@@ -35,6 +35,7 @@ func (a *API) newDecoders() decoders {
 	table := decoders{}
 	register(table, operation.ListStreams.Run)
 	register(table, operation.DescribeStream.Run)
+	register(table, operation.Configure.Run)
 	register(table, operation.Trim.Run)
 	register(table, operation.DeleteStream.Run)
 	register(table, operation.Erase.Run)

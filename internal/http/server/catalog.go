@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/runtime"
@@ -316,7 +317,7 @@ func (c *catalog) finishStart(ctx context.Context, stream *runtime.Stream) (*run
 
 // open opens a stream in the runtime. On error the stream is left closed.
 func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, error) {
-	stream, err := c.rt.Open(ctx, settings.config(nil))
+	stream, err := c.openHandle(ctx, settings)
 	if err != nil {
 		return nil, err
 	}
@@ -329,6 +330,13 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 		return nil, c.abort(ctx, stream, err)
 	}
 	return stream, nil
+}
+
+func (c *catalog) openHandle(ctx context.Context, settings Stream) (*runtime.Stream, error) {
+	if settings.ReadOnly && !c.isDeclared(settings.Name) { // a pattern can match both archived and unarchived streams
+		return operation.OpenAsStored(ctx, c.rt, settings.config(nil))
+	}
+	return c.rt.Open(ctx, settings.config(nil))
 }
 
 // abort closes a stream that failed to start with err, even if ctx has ended.

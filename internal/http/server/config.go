@@ -68,6 +68,9 @@ type Stream struct {
 	Strict bool `yaml:"strict"`
 	// ReadOnly means that other programs append to and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
+	// ExternalArchive declares that another process archives the stream, in an archive that this
+	// server cannot access.
+	ExternalArchive bool `yaml:"external_archive"`
 }
 
 func (s Stream) retention() evtlog.Keep {
@@ -192,6 +195,9 @@ func (c Config) checkStreams() error {
 		}
 		if c.shadowedByRoute(s) {
 			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), "the name is reserved for one of the server's own endpoints", "choose another name")
+		}
+		if s.ExternalArchive && c.Archive.configured() {
+			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), "external_archive is only for a server without an archive", "remove external_archive, or serve the stream from a separate server")
 		}
 		if err := s.retention().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set at most one of keep_last and keep_for", Err: err}
@@ -395,5 +401,6 @@ func (s Stream) config(store archive.Archive) runtime.StreamConfig {
 	return runtime.StreamConfig{
 		Name: exampleName(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store, Durability: runtime.Durability(s.Durability),
 		Retention: s.retention(), Expire: time.Duration(s.Expire), IdempotencyWindow: time.Duration(s.IdempotencyWindow),
+		ExternalArchive: s.ExternalArchive,
 	}
 }

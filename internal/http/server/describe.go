@@ -142,6 +142,8 @@ func (s Stream) describe(a Archive) string {
 		return "is read-only: this server does not append to it or trim it"
 	}
 	switch {
+	case s.ExternalArchive:
+		return "is archived and trimmed by another process"
 	case s.KeepLast > 0:
 		return fmt.Sprintf("keeps the last %d records in Redis%s", s.KeepLast, a.describe())
 	case s.KeepFor > 0:
@@ -197,7 +199,7 @@ func (s *Server) describeRedis(b *columnWriter) {
 		b.add("redis", "%s", s.directory.DescribeRedis())
 		b.add("crash", "%s", s.describeSurvival("archived records survive a crash, but newer records are lost even if acknowledged"))
 		b.add("", "groups and idempotency keys are restored, and recent records may be redelivered")
-	case s.cfg.Archive.configured():
+	case s.cfg.Archive.configured(), !slices.ContainsFunc(s.cfg.Streams, func(s Stream) bool { return !s.ExternalArchive }):
 		b.add("redis", "%s", s.redisHosts)
 		b.add("crash", "%s", s.describeSurvival("archived records, groups and idempotency keys survive a crash, and newer records are as durable as your Redis"))
 	default:

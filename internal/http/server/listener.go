@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -78,8 +79,8 @@ func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 }
 
 // probes is the handler of the health port. /livez succeeds while the process runs, /readyz
-// succeeds while clients are served, and /metrics serves Prometheus. A degraded component does not
-// fail /readyz, because another process would face the same outage.
+// succeeds while clients are served, and /metrics serves Prometheus. A degraded or recovering
+// component does not fail /readyz, because another process would face the same outage.
 type probes struct {
 	// rt is nil while the server starts or stops.
 	rt       atomic.Pointer[runtime.Runtime]
@@ -118,7 +119,7 @@ func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Only a full disk is disclosed.
 func serveReadiness(w http.ResponseWriter, rt *runtime.Runtime) {
 	health := rt.Health()
-	if health.State != notice.Ready && health.State != notice.Degraded {
+	if !slices.Contains([]notice.State{notice.Ready, notice.Recovering, notice.Degraded}, health.State) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	fmt.Fprintln(w, health.State)

@@ -52,6 +52,8 @@ type ServerInfo struct {
 	Version, Mode, Role string
 	// InProcess is true for the in-process Redis, which has no version.
 	InProcess bool
+	// HidesReplicationID is true if INFO omits the ID that reveals restarts and failovers.
+	HidesReplicationID bool
 	// Replicas is the number of connected replicas.
 	Replicas int64
 	// AppendOnly and AppendFsync are the settings of the append-only file, Save
@@ -136,7 +138,8 @@ func serverInfoOf(server, replication redisconn.Info, settings map[string]string
 	info := ServerInfo{
 		Version: server.Version(), Mode: server.Mode(), InProcess: server.Field("server_name") == "in-process",
 		Role: replication.Field("role"), Replicas: number(replication.Field("connected_slaves")),
-		AppendOnly: settings["appendonly"], AppendFsync: settings["appendfsync"], Save: settings["save"],
+		HidesReplicationID: replication.Field("master_replid") == "",
+		AppendOnly:         settings["appendonly"], AppendFsync: settings["appendfsync"], Save: settings["save"],
 		MaxMemory: number(settings["maxmemory"]), MaxMemoryPolicy: settings["maxmemory-policy"],
 		NodeBytes: number(settings["stream-node-max-bytes"]), NodeEntries: number(settings["stream-node-max-entries"]),
 	}

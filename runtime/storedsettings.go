@@ -1,0 +1,92 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// Settings are the parts of a [StreamConfig] on which all writers of an archived stream must agree.
+// The first writer stores them in the archive, backups include them, and [Runtime.Open] rejects a
+// writer that is configured differently. With the in-process Redis, where there is only one writer,
+// Open replaces the stored settings instead.
+type Settings struct {
+	// Commit is true for [Commit] durability. Otherwise each writer may use the default or any [Batch].
+	Commit bool
+	// IdempotencyWindow is the value of [StreamConfig.IdempotencyWindow].
+	IdempotencyWindow time.Duration
+}
+
+// Settings returns the stream's stored settings. The result is the zero value if the stream has no
+// archive, or if no writer has stored settings yet.
+func (a Admin) Settings(ctx context.Context) (Settings, error) {
+	stored, err := a.stream.recovery.StoredSettings(ctx)
+	if err != nil {
+		return Settings{}, fmt.Errorf("cannot read the settings of %s: %w", a.stream.name, err)
+	}
+	return Settings{Commit: stored.Commit, IdempotencyWindow: stored.Window}, nil
+}
+
+// ChangeSettings replaces the stream's stored settings, and creates the stream if necessary. A zero
+// IdempotencyWindow means the default of five minutes.
+//
+// Stop the stream's writers, call ChangeSettings on a stream that was opened with ReadOnly and the
+// archive, and then start the writers with the new configuration. Readers and consumers can keep
+// running. A writer that still uses the old settings stops archiving, and reports the mismatch.
+func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
+	s := a.stream
+	switch {
+	case s.role == deadLetterRole:
+		return configError("Name", s.name, "a dead-letter stream has no settings; change those of its source stream")
+	case s.archive == nil:
+		return configError("Archive", "nil", "settings are stored in the archive; open the stream with its archive")
+	case s.role == writerRole:
+		return configError("ReadOnly", false, "a writer cannot change the settings that it is using; close the stream, and open it with ReadOnly")
+	case to.IdempotencyWindow < 0:
+		return configError("IdempotencyWindow", to.IdempotencyWindow, "must not be negative")
+	}
+	next := redislog.Settings{Commit: to.Commit, Window: cmp.Or(to.IdempotencyWindow, defaultIdempotencyWindow)}
+	if err := s.recovery.ChangeSettings(ctx, next); err != nil {
+		return fmt.Errorf("cannot change the settings of %s: %w", s.name, err)
+	}
+	return nil
+}
+
+// openAsStored implements bridge.OpenAsStored. It stores no settings even for a new stream, because
+// the application's own writer would then be rejected.
+func (rt *Runtime) openAsStored(ctx context.Context, cfg StreamConfig) (*Stream, error) {
+	if cfg.Archive == nil && !cfg.ExternalArchive {
+		cfg.Archive = rt.cfg.Archive
+	}
+	if err := cfg.Check(); err != nil {
+		return nil, err
+	}
+	if cfg.ReadOnly && cfg.Archive != nil { // such a stream works with any settings
+		return rt.Open(ctx, cfg)
+	}
+	unopened := rt.newStream(ctx, cfg, nil, nil)
+	defer unopened.end()
+	stored, err := unopened.recovery.StoredSettings(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("cannot open %s: %w", cfg.Name, err)
+	}
+	return rt.Open(ctx, cfg.withStored(stored))
+}
+
+func (s StreamConfig) withStored(stored redislog.Settings) StreamConfig {
+	if s.Archive == nil && stored.Archive != "" {
+		s.ExternalArchive = true
+	}
+	if s.ReadOnly {
+		return s
+	}
+	s.keepsStored = true
+	s.IdempotencyWindow = stored.Window
+	if stored.Commit && s.Archive != nil { // without the archive, Open explains why it rejects the writer
+		s.Durability = Commit
+	}
+	return s
+}
