@@ -22,6 +22,19 @@ const (
 	MaxAtomicBytes = evtlog.MaxRecordBytes + MaxIdempotencyTagBytes
 )
 
+// AtomicSize returns the size of an atomic append, which must not exceed [evtlog.MaxRecordBytes]. The
+// archive stores the append in one block, which has extra room for the length prefixes of 20,000
+// fields. Each further field therefore counts as two additional bytes.
+func AtomicSize(records []evtlog.Record) int {
+	const freeFields = 20_000
+	size, fields := 0, 0
+	for _, r := range records {
+		size += evtlog.Size(r.Fields)
+		fields += len(r.Fields)
+	}
+	return size + 2*max(0, fields-freeFields)
+}
+
 // MintAtomic assigns IDs to records in the pattern that marks them as one atomic append. See
 // [evtid.Minter.Mint] for now, node and the errors.
 func MintAtomic(m *evtid.Minter, now int64, node int, records []evtlog.Record) error {

@@ -126,15 +126,16 @@ func splitRecords(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Reco
 }
 
 // nextAppend returns the count and encoded size of the leading records that must share a block: a
-// whole atomic append, or else one record. An atomic append is split only if it has so many fields
-// that their length prefixes make it exceed maxOversizeBytes.
+// whole atomic append, or else one record. An atomic append always fits (see wire.AtomicSize), but its
+// end is not marked, so the plain records that follow it are included for as long as they fit too.
 func nextAppend(prev evtid.ID, records []evtlog.Record) (count, bytes int) {
-	count = wire.AtomicLen(prev, records)
-	for i := range count {
-		bytes += recordSize(&records[i])
-	}
-	if fixedHeader+bytes > maxOversizeBytes {
-		return 1, recordSize(&records[0])
+	for i := range wire.AtomicLen(prev, records) {
+		size := recordSize(&records[i])
+		if i > 0 && fixedHeader+bytes+size > maxOversizeBytes {
+			break
+		}
+		count++
+		bytes += size
 	}
 	return count, bytes
 }
