@@ -51,10 +51,11 @@ func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID
 // With an IdempotencyKey, you can retry the call after any error, including an
 // [*evtlog.UncertainError]. If an earlier call has written the records, the retry writes nothing
 // and returns the original ID with duplicate set to true. A retry with different records returns
-// [evtlog.ErrIdempotencyMismatch]. If the original records have since been lost or erased, a retry
-// returns [evtlog.ErrNotArchived]; use a new IdempotencyKey to write them again. After Redis has
-// restarted, failed over or lost its data, the call waits until the idempotency keys are restored
-// from the archive.
+// [evtlog.ErrIdempotencyMismatch]. If Redis lost the original records before they were archived,
+// the retry writes them again. If they were erased, it returns [evtlog.ErrNotArchived].
+//
+// After Redis has restarted, failed over or lost data of an archived stream, the call waits for the
+// stream's recovery. It returns [evtlog.ErrRecovering] if the archive is unavailable at that time.
 //
 // All other errors are the same as for [Stream.Append].
 func (s *Stream) AppendAtomic(ctx context.Context, precondition evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
@@ -71,7 +72,7 @@ func (s *Stream) appendAtomic(ctx context.Context, key string, precondition evtl
 // newAtomic builds an atomic append, and adds the key field to each record unless key is empty. It
 // copies its arguments, because the publisher may still use them after the caller has given up. The
 // records must have passed [Key.checkAll].
-func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.Field) *redislog.Atomic {
+func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.Field) *redislog.AtomicRequest {
 	if precondition.IfLast != nil {
 		precondition.IfLast = new(*precondition.IfLast)
 	}
@@ -82,7 +83,7 @@ func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.
 	if precondition.IdempotencyKey != "" {
 		added++
 	}
-	a := &redislog.Atomic{Precondition: precondition, Key: key}
+	a := &redislog.AtomicRequest{Precondition: precondition, Key: key}
 	for _, fields := range records {
 		own := make([]evtlog.Field, 0, len(fields)+added)
 		if key != "" && !slices.ContainsFunc(fields, isKeyField) {
@@ -95,29 +96,65 @@ func newAtomic(key string, precondition evtlog.Precondition, records [][]evtlog.
 
 // sendAtomic submits an atomic append to the publisher. With Commit durability, it also waits for
 // the archive.
-func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publisher.Log) (id evtlog.ID, duplicate bool, err error) {
+func (s *Stream) sendAtomic(ctx context.Context, a *redislog.AtomicRequest) (publisher.AtomicResult, error) {
 	if err := s.prepareAppend(ctx, "append to"); err != nil {
-		return evtlog.ID{}, false, err
+		return publisher.AtomicResult{}, err
 	}
 	a.Window = s.idempotencyWindow()
-	id, duplicate, err = s.writer.AppendAtomic(ctx, a, log)
-	err = s.confirm(ctx, id, err)
-	if duplicate && errors.Is(err, errRemoved) { // the publisher has ruled out a loss, so the record has expired
-		return id, true, nil
+	result, err := s.writer.AppendAtomic(ctx, a, preconditionLog{s, a.Key})
+	err = s.confirm(ctx, result.ID, err)
+	if result.Duplicate && errors.Is(err, errRemoved) && s.checkEpoch(ctx, result.Epoch) == nil {
+		return result, nil // Redis has lost nothing, so the record was archived and has expired
 	}
-	return id, duplicate, err
+	return result, err
 }
 
 // sendConditional is like sendAtomic, but after a conflict it waits until the conflicting record is
 // readable. The caller needs that record to decide whether to retry.
-func (s *Stream) sendConditional(ctx context.Context, a *redislog.Atomic) (id evtlog.ID, duplicate bool, err error) {
-	id, duplicate, err = s.sendAtomic(ctx, a, preconditionLog{s, a.Key})
+func (s *Stream) sendConditional(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error) {
+	result, err := s.sendAtomic(ctx, a)
 	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
-		if err := s.awaitVisible(ctx, conflict.Last); err != nil {
+		if err := s.confirmNewest(ctx, conflict.Last, result.Epoch); err != nil {
 			return evtlog.ID{}, false, fmt.Errorf("append to %s rejected, nothing was written: IfLast does not match the last record in Redis: %w", s.name, err)
 		}
 	}
-	return id, duplicate, err
+	return result.ID, result.Duplicate, err
+}
+
+// confirmNewest returns nil once users may learn that Redis, in the given epoch, named id as the newest
+// record of a key or a producer. With Commit durability, that record must be archived, and Redis must
+// not have lacked any archived record.
+func (s *Stream) confirmNewest(ctx context.Context, id evtid.ID, epoch string) error {
+	if s.cfg.Durability != Commit {
+		return nil
+	}
+	if err := s.awaitVisible(ctx, id); err != nil {
+		return err
+	}
+	return s.checkEpoch(ctx, epoch)
+}
+
+// includeAcknowledged ensures, with Commit durability, that Redis accounts for every acknowledged
+// record. If a write reaches the archive after a recovery, its appends are acknowledged although Redis
+// is ready and lacks them. The result is the current epoch, or "" without Commit.
+func (s *Stream) includeAcknowledged(ctx context.Context) (epoch string, err error) {
+	if s.cfg.Durability != Commit {
+		return "", nil
+	}
+	state, err := s.recovery.Sync(ctx)
+	return state.Epoch, err
+}
+
+// checkEpoch returns nil if Redis has agreed with the archive ever since the given epoch began.
+func (s *Stream) checkEpoch(ctx context.Context, epoch string) error {
+	state, err := s.recovery.Sync(ctx)
+	if err != nil {
+		return err
+	}
+	if state.Epoch != epoch {
+		return fmt.Errorf("%w: Redis may have lost data during the call; try again", evtlog.ErrRecovering)
+	}
+	return nil
 }
 
 // preconditionLog implements [publisher.Log]. The publisher uses it when Redis alone cannot decide
@@ -125,6 +162,13 @@ func (s *Stream) sendConditional(ctx context.Context, a *redislog.Atomic) (id ev
 type preconditionLog struct {
 	stream *Stream
 	key    string
+}
+
+// AwaitRecovery implements [publisher.Log].
+func (g preconditionLog) AwaitRecovery(ctx context.Context) error {
+	g.stream.activity.Touch() // if ctx ends first, the actor "recovery" finishes the work
+	_, err := g.stream.recovery.Await(ctx)
+	return err
 }
 
 // Last avoids reading records up to since when possible, because older records may be in a slow

@@ -75,34 +75,17 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func()
 
 func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
 	precondition := evtlog.Precondition{IfLast: &last, IdempotencyKey: requestID}
-	a := &redislog.Atomic{Precondition: precondition, Key: key, Records: records, AnyRecords: true}
-	return l.stream.sendAtomic(ctx, a, entityPreconditionLog{preconditionLog{l.stream, key}})
-}
-
-// entityPreconditionLog is the [preconditionLog] for the appends of entities.
-type entityPreconditionLog struct{ preconditionLog }
-
-// Last first waits for the recovery that follows a loss of Redis, which includes the records that
-// this process is still archiving. An append that overlooked such a record would reuse its sequence
-// number and make the key unusable.
-func (g entityPreconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
-	if g.stream.archive == nil {
-		return g.preconditionLog.Last(ctx, since, known)
-	}
-	restored, err := g.stream.redis.KeysRestored(ctx)
-	if err == nil && !restored {
-		err = g.RestoreKeys(ctx, "")
-	}
-	if err != nil {
-		return evtlog.Record{}, err
-	}
-	return g.preconditionLog.Last(ctx, since, known)
+	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, Records: records, AnyRecords: true}
+	result, err := l.stream.sendAtomic(ctx, a)
+	return result.ID, result.Duplicate, err
 }
 
 // FindRequest is implemented as an append whose IfLast can never hold. Like every append, it
-// therefore restores lost idempotency keys and waits for earlier appends whose outcome is
-// uncertain.
+// therefore waits for recovery, and for earlier appends whose outcome is uncertain.
 func (l *entityLog) FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error) {
+	if _, err := l.stream.includeAcknowledged(ctx); err != nil {
+		return false, evtlog.ID{}, err
+	}
 	record := evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}
 	_, found, err = l.Append(ctx, key, evtid.Max, requestID, []evtlog.Record{record})
 	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
@@ -111,17 +94,28 @@ func (l *entityLog) FindRequest(ctx context.Context, key, requestID string) (fou
 	return found, evtlog.ID{}, err
 }
 
-func (l *entityLog) WaitCommitted(ctx context.Context, id evtlog.ID) error {
+func (l *entityLog) WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error) {
 	if l.stream.cfg.Durability != Commit {
-		return nil
+		return false, nil
 	}
-	return l.stream.WaitArchived(ctx, id)
+	err = l.stream.WaitArchived(ctx, id)
+	if errors.Is(err, evtlog.ErrNotArchived) || errors.Is(err, errMissingEverywhere) {
+		return true, nil
+	}
+	return false, err
 }
 
 // Last includes unarchived records, as Read does, because IfLast is compared with them. An entity calls
 // WaitCommitted before it reveals its state.
 func (l *entityLog) Last(ctx context.Context, key string) (evtlog.ID, error) {
+	if _, err := l.stream.includeAcknowledged(ctx); err != nil {
+		return evtlog.ID{}, err
+	}
 	return l.stream.lastThrough(ctx, key, evtid.Max)
+}
+
+func (l *entityLog) Sync(ctx context.Context) (epoch string, err error) {
+	return l.stream.includeAcknowledged(ctx)
 }
 
 func (l *entityLog) Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {

@@ -81,7 +81,6 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		reader:        logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:       lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
 		streamActors: streamActors{node: node, started: map[string]bool{}, starting: make(chan struct{}, 1)},
-		restores:     keyRestores{running: make(chan struct{}, 1)},
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.holdsDeliveries = s.hidesUnarchived()
@@ -152,9 +151,6 @@ func (s *Stream) backgroundActors(monitor *activity.Monitor) []supervise.Spec {
 	specs = append(specs, monitor.Spec(), s.lossDetector())
 	if s.archive != nil {
 		specs = append(specs, s.readPreparer())
-	}
-	if s.archives() && !s.rt.isTemporary() {
-		specs = append(specs, s.keyRestorer())
 	}
 	return specs
 }

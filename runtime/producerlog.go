@@ -16,7 +16,7 @@ type producerLog struct{ log Log }
 
 // prepare builds the atomic append for one part of a batch. rest contains the records of the later
 // parts.
-func (l producerLog) prepare(precondition evtlog.Precondition, records, rest [][]evtlog.Field) (*Stream, *redislog.Atomic, error) {
+func (l producerLog) prepare(precondition evtlog.Precondition, records, rest [][]evtlog.Field) (*Stream, *redislog.AtomicRequest, error) {
 	s, key, err := l.log.scope()
 	if err == nil && key != "" {
 		err = s.Key(key).checkAll(records)
@@ -45,13 +45,13 @@ func (l producerLog) Append(ctx context.Context, part producer.Part, records, re
 		return evtlog.ID{}, false, err
 	}
 	a.Part = &part
-	id, duplicate, err = s.sendAtomic(ctx, a, preconditionLog{s, a.Key})
+	result, err := s.sendAtomic(ctx, a)
 	if unexpected, ok := errors.AsType[*producer.StateError](err); ok {
 		if err := s.setRecent(ctx, &unexpected.State); err != nil {
 			return evtlog.ID{}, false, err
 		}
 	}
-	return id, duplicate, err
+	return result.ID, result.Duplicate, err
 }
 
 func (l producerLog) State(ctx context.Context, name string) (producer.State, error) {
@@ -59,11 +59,19 @@ func (l producerLog) State(ctx context.Context, name string) (producer.State, er
 	if err != nil {
 		return producer.State{}, err
 	}
+	var epoch string
+	if s.redis.IsArchived() {
+		ready, err := s.recovery.AwaitReadable(ctx)
+		if err != nil {
+			return producer.State{}, err
+		}
+		epoch = ready.Epoch
+	}
 	state, err := s.redis.Producer(ctx, wire.ProducerHash(key, name))
 	if err != nil {
 		return producer.State{}, err
 	}
-	if err := s.awaitVisible(ctx, state.Last); err != nil { // the client treats the state as an acknowledgement
+	if err := s.confirmNewest(ctx, state.Last, epoch); err != nil { // the client treats the state as an acknowledgement
 		return producer.State{}, fmt.Errorf("cannot read the state of producer %q in %s: %w", name, s.name, err)
 	}
 	err = s.setRecent(ctx, &state)
@@ -79,7 +87,10 @@ func (s *Stream) setRecent(ctx context.Context, state *producer.State) error {
 	if err != nil {
 		return err
 	}
-	restored, err := s.redis.KeysRestoredThrough(ctx)
-	state.Recent = now.Sub(state.Last.Time()) < s.idempotencyWindow() && restored.Less(state.Last)
+	if _, err := s.includeAcknowledged(ctx); err != nil {
+		return err
+	}
+	stream, err := s.redis.State(ctx)
+	state.Recent = now.Sub(state.Last.Time()) < s.idempotencyWindow() && stream.RolledBack.Less(state.Last)
 	return err
 }

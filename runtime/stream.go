@@ -47,7 +47,6 @@ type Stream struct {
 	// These fields serve appends. writer is nil until startWriter has been called.
 	newWriter sync.Once
 	writer    *publisher.Publisher
-	restores  keyRestores
 
 	// These fields serve reads and followers.
 	reader *logreader.Reader

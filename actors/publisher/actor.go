@@ -218,7 +218,7 @@ func (a *publisherActor) drain() {
 	defer time.AfterFunc(drainTimeout, a.cancelWork).Stop()
 	a.self.Wait()
 	defer func() { a.self.Fail(a.writer.failRemaining(reason)) }()
-	if a.hasStarted && (len(a.writer.unresolved) > 0 || a.writer.hasWork()) {
+	if a.hasStarted && (len(a.writer.resolver.records) > 0 || a.writer.hasWork()) {
 		ctx, cancel := context.WithTimeout(context.Background(), finalAttemptTimeout)
 		defer cancel()
 		_ = a.writer.run(ctx, ctx) // run has logged the error

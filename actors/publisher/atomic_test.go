@@ -29,10 +29,10 @@ type nextConn struct {
 	delayed conn
 }
 
-func (c nextConn) AppendAtomic(a *redislog.Atomic, newestAtConnect evtid.ID) {
+func (c nextConn) AppendAtomic(a *redislog.AtomicRequest, v redislog.Verification, newestAtConnect evtid.ID) {
 	_ = c.delayed.Flush()
-	_ = c.delayed.ReceiveAtomic(&redislog.Atomic{})
-	c.conn.AppendAtomic(a, newestAtConnect)
+	_, _ = c.delayed.ReceiveAtomic(&redislog.AtomicRequest{})
+	c.conn.AppendAtomic(a, v, newestAtConnect)
 }
 
 func TestDelayedAtomicAppendIsFenced(t *testing.T) {
@@ -53,8 +53,8 @@ func TestDelayedAtomicAppendIsFenced(t *testing.T) {
 		return delayedConn{c, &first}, err
 	}, nil)
 	run(t, p)
-	id, _, err := p.AppendAtomic(ctx, &redislog.Atomic{Records: make([]evtlog.Record, 2)}, nil)
-	if info, _ := log.Info(ctx); err != nil || info.Length != 2 || info.Newest != id || p.Stats().Reconnects != 1 {
-		t.Errorf("%s, %v; the stream is %+v, the publisher %+v", id, err, info, p.Stats())
+	result, err := p.AppendAtomic(ctx, &redislog.AtomicRequest{Records: make([]evtlog.Record, 2)}, nil)
+	if info, _ := log.Info(ctx); err != nil || info.Length != 2 || info.Newest != result.ID || p.Stats().Reconnects != 1 {
+		t.Errorf("%s, %v; the stream is %+v, the publisher %+v", result.ID, err, info, p.Stats())
 	}
 }

@@ -39,10 +39,10 @@
 // If the caller's context ends first, the call returns an [*evtlog.UncertainError], and
 // [Publisher.Resolve] reports the outcome later.
 //
-// Redis can lose a record that an archiver has already read and is about to store. If
-// [Config.AwaitArchive] is set, the writer therefore assigns a new ID only after the archive has
-// advanced past the old ID without the record. If that takes more than a few seconds, the append is
-// uncertain.
+// Redis can lose a record that an archiver has already read and is about to store. On an archived
+// stream, a record's absence from Redis is therefore proof only within the epoch of the send (see
+// package recovery). In a later epoch, the writer assigns a new ID only after the archive has advanced
+// past the old ID without the record. If that takes more than a second, the append is uncertain.
 //
 // # Memory
 //

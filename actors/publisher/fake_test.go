@@ -174,6 +174,8 @@ func (c *fakeConn) Lookup(ids ...evtid.ID) (redislog.Lookup, error) {
 	return lookup, c.broken
 }
 
+func (*fakeConn) Epoch() string { return "" }
+
 func (*fakeConn) Probe() error { return nil }
 
 func (c *fakeConn) Close() error { return nil }

@@ -193,7 +193,7 @@ func TestAllowsDirect(t *testing.T) {
 		"after a lone record":   {func(w *writer, _ *Config) { w.largestFlush = 1 }, true},
 		"after several records": {func(w *writer, _ *Config) { w.largestFlush = 2 }, false},
 		"after a rejection":     {func(w *writer, _ *Config) { w.healthErr = errBroken }, false},
-		"while others overtake": {func(w *writer, _ *Config) { w.overtakes = 1 }, false},
+		"while others overtake": {func(w *writer, _ *Config) { w.ids.overtakes = 1 }, false},
 		"replicas must confirm": {func(_ *writer, cfg *Config) { cfg.Replicas = 1 }, false},
 	} {
 		p := newFakePublisher(t, &fakeStream{}, Config{})

@@ -24,6 +24,8 @@ type version[S any] struct {
 	state       S
 	count       int64
 	first, last evtlog.ID
+	// endsUnnumbered is true if the newest event has no sequence number, because no entity wrote it.
+	endsUnnumbered bool
 }
 
 // history keeps an entity's in-memory state consistent with the log. Only events that were stored
@@ -37,6 +39,8 @@ type history[S, E any] struct {
 
 	// caughtUp is true if the latest replay reached the end of the log.
 	caughtUp bool
+	// replayEpoch is the epoch in which an unfinished catchUp has applied records, or nil.
+	replayEpoch *string
 	// checkedRemovals is the stream's expiry and erasure progress when the first record was last
 	// known to exist.
 	checkedRemovals entitylog.Removals
@@ -104,13 +108,40 @@ func (h *history[S, E]) discardState() {
 // catchUp applies the records that follow h.last. It also rereads h.last, and rebuilds the state
 // from the beginning if that record was erased or lost. After an error, the next call resumes where
 // this one stopped.
+//
+// With Commit, the records must all be read in one epoch, because a recovery may undo some of them.
 func (h *history[S, E]) catchUp(ctx context.Context) error {
+	h.caughtUp = false
+	for replayed := false; ; replayed = true {
+		epoch, err := h.log.Sync(ctx)
+		if err != nil {
+			return err
+		}
+		if h.replayEpoch != nil && *h.replayEpoch != epoch {
+			h.discardState()
+		} else if replayed {
+			h.caughtUp, h.replayEpoch = true, nil
+			return nil
+		}
+		h.replayEpoch = &epoch
+		if err := h.replayOrRebuild(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+func (h *history[S, E]) replayOrRebuild(ctx context.Context) error {
 	err := h.replay(ctx)
 	if errors.Is(err, errLastRecordMissing) {
 		h.discardState()
 		err = h.replay(ctx)
 	}
-	h.caughtUp = err == nil
+	if err == nil && h.endsUnnumbered {
+		// The presence of an entity's event proves that all earlier events are present too. A plain append
+		// proves that only once it is archived, because it survives a recovery that undoes earlier events.
+		// If the record is lost, catchUp finds that the epoch has changed.
+		_, err = h.log.WaitCommitted(ctx, h.last)
+	}
 	return err
 }
 
@@ -153,19 +184,24 @@ func (h *history[S, E]) advance(state S, n int, first, last evtlog.ID) {
 		h.first = first
 	}
 	h.state = state
+	h.endsUnnumbered = false
 	h.last, h.durableID = last, last
 	h.count += int64(n)
 }
 
 // waitCommitted waits until the state's last record meets the stream's durability setting. The
 // record may not do so yet if it came from another process, or from an append with an uncertain
-// outcome.
+// outcome. If the record is lost instead, the error is errStale.
 func (h *history[S, E]) waitCommitted(ctx context.Context) error {
 	if h.last.IsZero() || h.last == h.durableID {
 		return nil
 	}
-	if err := h.log.WaitCommitted(ctx, h.last); err != nil {
+	lost, err := h.log.WaitCommitted(ctx, h.last)
+	if err != nil {
 		return err
+	}
+	if lost {
+		return errStale
 	}
 	h.durableID = h.last
 	return nil
@@ -204,6 +240,8 @@ func (r *replay[S, E]) add(record evtlog.Record) error {
 	}
 	r.count++
 	r.last = record.ID
+	_, numbered := record.Get(seqField)
+	r.endsUnnumbered = !numbered
 	return nil
 }
 

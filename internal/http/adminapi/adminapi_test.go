@@ -17,7 +17,6 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/http/httpclient"
-	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -186,24 +185,14 @@ func TestProgramOpensAStreamWhileOperatorsAppend(t *testing.T) {
 	}
 }
 
-// Idempotency keys are restored to Redis only once, so a temporary writer must not restore them
-// with the default window instead of the program's. It must not upload either, which would create a
-// small object for each append.
-func TestTemporaryWriterNeitherRestoresKeysNorUploads(t *testing.T) {
+// An upload by a temporary writer would create a small object for each append.
+func TestTemporaryWriterDoesNotUpload(t *testing.T) {
 	t.Parallel()
 	ctx, p := wait.Context(t), startProgram(t)
 	for range 3 {
 		record := []evtlog.Field{evtlog.F("n", "1")}
 		_, err := p.client.Stream(orders, "").AppendBatch(ctx, record, record)
 		must(t, err)
-	}
-	redis, err := redislog.Open(ctx, redislog.Config(p.cfg.Redis))
-	must(t, err)
-	defer redis.Close()
-	restored, err := redis.Log(orders).KeysRestored(ctx)
-	must(t, err)
-	if restored {
-		t.Error("the command has restored the idempotency keys")
 	}
 	uploaded, err := p.cfg.Directory.Archive().Uploaded(ctx, orders)
 	must(t, err)

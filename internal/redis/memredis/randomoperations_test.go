@@ -176,33 +176,43 @@ func (w *workload) append() {
 	w.storeClock()
 }
 
-// appendAtomically sends two appends in one script call, and retries those that ask for verification.
-func (w *workload) appendAtomically() {
-	appends := []*redislog.Atomic{w.newAtomic(), w.newAtomic()}
-	w.sendAtomic(appends...)
-	unverified := slices.DeleteFunc(appends, func(a *redislog.Atomic) bool { return a.Outcome != redislog.Verify })
-	w.sendAtomic(unverified...)
+// appendAtomically sends two appends in one script call.
+func (w *workload) appendAtomically() { w.sendAtomic(w.newAtomic(), w.newAtomic()) }
+
+// sendAtomic retries the appends whose replies ask for that, at most twice.
+func (w *workload) sendAtomic(appends ...*redislog.AtomicRequest) {
+	verified := map[*redislog.AtomicRequest]redislog.Verification{}
+	for range 3 {
+		for _, a := range appends {
+			w.writer.AppendAtomic(a, verified[a], evtid.ID{})
+		}
+		w.must(w.writer.Flush())
+		var again []*redislog.AtomicRequest
+		for _, a := range appends {
+			reply, _ := w.writer.ReceiveAtomic(a)
+			if reply.Outcome == redislog.Verify || reply.Outcome == redislog.Behind {
+				verified[a] = reply.Verification
+				again = append(again, a)
+			}
+		}
+		appends = again
+		for _, a := range appends {
+			v := verified[a]
+			v.Last.ID = w.lastID(a.Key)
+			verified[a] = v
+		}
+	}
 }
 
-func (w *workload) sendAtomic(appends ...*redislog.Atomic) {
-	for _, a := range appends {
-		w.writer.AppendAtomic(a, evtid.ID{})
-	}
-	w.must(w.writer.Flush())
-	for _, a := range appends {
-		w.writer.ReceiveAtomic(a)
-	}
-}
-
-func (w *workload) newAtomic() *redislog.Atomic {
-	a := &redislog.Atomic{Key: pick(w.Rand, "", w.key()), Records: []evtlog.Record{w.record(w.newID()), w.record(w.newID())}}
+func (w *workload) newAtomic() *redislog.AtomicRequest {
+	a := &redislog.AtomicRequest{Key: pick(w.Rand, "", w.key()), Records: []evtlog.Record{w.record(w.newID()), w.record(w.newID())}}
 	last := &a.Records[1]
 	if w.oneIn(8) {
 		last.ID = w.recentID() // the script must roll back the first record
 	}
 	if w.oneIn(2) {
-		a.Last.ID = w.lastID(a.Key)
-		a.IfLast = new(pick(w.Rand, a.Last.ID, a.Last.ID, w.recentID()))
+		newest := w.lastID(a.Key)
+		a.IfLast = new(pick(w.Rand, newest, newest, w.recentID()))
 	}
 	if w.oneIn(2) {
 		return a
@@ -210,7 +220,6 @@ func (w *workload) newAtomic() *redislog.Atomic {
 	a.IdempotencyKey = strconv.Itoa(w.IntN(6))
 	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, a.Records)
 	a.Window = time.Hour
-	a.Source = pick(w.Rand, redislog.NoKeySource, redislog.KeysFromArchive, redislog.KeysFromPeer)
 	if w.oneIn(2) {
 		a.Tag.Producer = wire.ProducerHash("", "p")
 		state, _ := w.log.Producer(w.ctx, a.Tag.Producer)
@@ -244,7 +253,6 @@ func (w *workload) readStream() {
 	w.log.Summary(w.ctx)
 	w.log.Empty(w.ctx)
 	w.log.MaxMemory(w.ctx)
-	w.log.WasArchived(w.ctx, redislog.FirstAppend{ID: w.recentID()})
 	w.client.Streams(w.ctx, pick(w.Rand, "", "q"))
 	w.writer.Lookup(w.recentID())
 	w.writer.Probe()

@@ -248,6 +248,9 @@ func (c *Conn) Fail(cause error) error {
 	return c.err
 }
 
+// Losses returns a number that increases whenever the client loses a connection to c's server.
+func (c *Conn) Losses() int64 { return c.client.pool(c.Addr).generation.Load() }
+
 // Err returns the first failure of the connection, a [*ConnError], or nil.
 func (c *Conn) Err() error { return c.err }
 

@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,9 +18,12 @@ import (
 // An atomic append writes several records or none, and can have preconditions. It runs in
 // scripts/atomic.lua. Consecutive atomic appends share one script call, because the call itself
 // costs as much as several appends.
+//
+// On an archived stream, a call writes only in the epoch that its connection has last seen. If the
+// reply is lost, the caller therefore knows in which epoch to look for the records.
 
 var (
-	atomicSource = source("keyindex", "server_id", "once", "atomic")
+	atomicSource = source("epoch", "require_epoch", "keyindex", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	fenceScript  = script("fence")
 )
@@ -28,46 +32,44 @@ var (
 // milliseconds.
 const maxCallRecords = 128
 
-// Outcome is the reply to an [Atomic]. Only Written and Partial have changed the stream.
+// Outcome is the result of an [AtomicRequest]. Only Written and Partial have changed the stream.
 type Outcome string
 
 const (
 	// Written means that all records were appended.
 	Written Outcome = "WRITTEN"
-	// Duplicate means that the idempotency key was already used, by the append [Atomic.First].
+	// Duplicate means that the idempotency key was already used, by the append [AtomicReply.ID].
 	Duplicate Outcome = "DUPLICATE"
 	// Mismatch means that the idempotency key was already used for different records.
 	Mismatch Outcome = "MISMATCH"
-	// Unrestored means that Redis may have lost the idempotency key. Restore the keys, and send the append again.
-	Unrestored Outcome = "UNRESTORED"
+	// Recovering means that the stream is not ready. Wait for its recovery, and send the append again.
+	Recovering Outcome = "RECOVERING"
 	// Partial means that the append has failed, and that the script could not remove its records.
 	Partial Outcome = "PARTIAL"
-	// Conflict means that IfLast did not match. The actual last ID is [Atomic.At].
+	// Conflict means that IfLast did not match. The actual last ID is [AtomicReply.ID].
 	Conflict Outcome = "CONFLICT"
 	// OutOfSequence means that an idempotent producer is not at the expected position. Its actual
-	// state is [Atomic.Producer].
+	// state is [AtomicReply.Producer].
 	OutOfSequence Outcome = "PRODUCER"
-	// Verify means that the last record may be only in the archive. Read it, set [Atomic.Last], and
-	// send the append again.
+	// Verify means that the last record may be only in the archive. Read it, and send the append
+	// again with a [Verification].
 	Verify Outcome = "VERIFY"
-	// Behind means that the key index was incomplete or the script was not loaded. Send the append
-	// again.
+	// Behind means that the key index was incomplete, the script was not loaded, or the connection did
+	// not know the current epoch. Send the append again.
 	Behind Outcome = "BEHIND"
-	// Moving means that the cluster is migrating the slot. Send the append again after a delay.
+	// Moving means that the stream is moving to another server. Send the append again after a delay.
 	Moving Outcome = "TRYAGAIN"
 )
 
-// Atomic holds the request of an atomic append, the reply to its latest attempt, and the state that
-// is kept between attempts.
-type Atomic struct {
+// AtomicRequest describes an atomic append.
+type AtomicRequest struct {
 	evtlog.Precondition
 	// Key is the record key to which the precondition applies, or "" for the whole stream.
 	Key string
 	// Window is how long the idempotency key is remembered.
 	Window time.Duration
-	// Tag and Source are set if the append has an idempotency key.
-	Tag    wire.IdempotencyTag
-	Source KeySource
+	// Tag is set if the append has an idempotency key.
+	Tag wire.IdempotencyTag
 	// Part is set if the records come from an idempotent producer, and implies an idempotency key.
 	Part *producer.Part
 	// AnyRecords reports a reused idempotency key as Duplicate even if the records differ.
@@ -77,27 +79,53 @@ type Atomic struct {
 	Rest []evtlog.Record
 	// Records are the records to append, with the IDs of the current attempt.
 	Records []evtlog.Record
-	// Fenced contains the last ID of each earlier attempt whose reply was lost and whose records
-	// were not found.
-	Fenced []evtid.ID
+}
 
-	// Outcome, At, First and Producer are set by [Writer.ReceiveAtomic].
-	Outcome  Outcome
-	At       evtid.ID
-	First    FirstAppend
+// AtomicReply is the reply to one attempt of an atomic append.
+type AtomicReply struct {
+	Outcome Outcome
+	// Epoch is the epoch in which the preconditions were checked, or "" for a stream without an archive.
+	Epoch string
+	// ID is the last record of the original append after Duplicate and Mismatch, and the actual last
+	// record after Conflict.
+	ID evtid.ID
+	// Producer is set after OutOfSequence.
 	Producer producer.State
-	// Connection is the token of the connection that got the outcome Unrestored.
-	Connection string
-	// Last is the newest record of Key in the whole log, read after the outcome Verify.
-	Last evtlog.Record
-	// Since is set with the outcome Verify. If it is not zero, the log has already been searched up
-	// to this ID. Provided that Last is archived, only newer records need to be read.
-	Since evtid.ID
+	// Verification is set after Verify. The caller must fill in its field Last.
+	Verification Verification
+}
 
-	// verifiedThrough is the end of the stream in the last Verify reply. It is valid only on the
-	// connection verifiedOn, because a new connection may reach a server that has lost records.
-	verifiedThrough string
-	verifiedOn      *Writer
+// Verification tells the script the newest record of a key, which Redis may no longer store. It is
+// valid only in the epoch and on the connection of the reply that asked for it, because Redis may
+// otherwise have lost records in the meantime. The zero value is never valid.
+type Verification struct {
+	// Last is the newest record of the key in the whole log, read after the reply.
+	Last evtlog.Record
+
+	// through is the end of the stream at the time of the reply, as a padded entry ID.
+	through string
+	epoch   string
+	writer  *Writer
+}
+
+func (v Verification) isValid(on *Writer, epoch string) bool {
+	return v.writer == on && v.epoch == epoch
+}
+
+// Since returns the ID up to which an earlier verification has searched the log, or the zero ID if
+// the earlier verification is no longer valid.
+func (v Verification) Since(earlier Verification) evtid.ID {
+	if !earlier.isValid(v.writer, v.epoch) {
+		return evtid.ID{}
+	}
+	through, _ := idAtOrBelow(earlier.through) // zero after an error, so the whole log is searched
+	return through
+}
+
+// sentCall describes a script call whose replies have not all been read.
+type sentCall struct {
+	appends int
+	epoch   string
 }
 
 // maxIdleArgs is the capacity in bytes up to which a connection reuses its buffer for arguments. Each
@@ -110,13 +138,12 @@ type atomicCalls struct {
 	// count its contents.
 	keys, args       encoded
 	appends, records int
-	// window and source apply to all idempotency keys in that call. They are zero if it has none
-	// yet.
+	// window applies to all idempotency keys in that call. It is zero if the call has none yet.
 	window time.Duration
-	source KeySource
-	// sizes contains the number of appends in each call whose reply is outstanding.
-	sizes []int
-	// replies are the unread parts of the last reply.
+	// sent contains the calls whose replies are outstanding, oldest first.
+	sent []sentCall
+	// replies are the unread parts of the reply to the call current.
+	current sentCall
 	replies []string
 	// rejection is set if the server has rejected that call as a whole.
 	rejection error
@@ -125,19 +152,20 @@ type atomicCalls struct {
 }
 
 // AppendAtomic buffers one attempt of an atomic append. newestAtConnect is the newest ID that was
-// known when the connection was opened. The server may have lost records up to that ID, so the
-// script does not trust their absence.
-func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
+// known when the connection was opened. Unless the stream has an epoch, the script assumes that
+// the server may have lost records up to that ID.
+func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect evtid.ID) {
 	c, stream := &w.atomic, w.log.stream
 	if !c.canAdd(a) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
-		c.keys.add(stream.Key(), IndexKey(stream), TrimMarkKey(stream), IdempotencyRestoredKey(stream), FenceKey(stream, w.token))
-		c.args.add(paddedEntryID(newestAtConnect), w.token)
+		w.forgetDoubtfulEpoch()
+		c.keys.add(stream.Key(), IndexKey(stream), TrimMarkKey(stream), UndoKey(stream), FenceKey(stream, w.token))
+		c.args.add(paddedEntryID(newestAtConnect), w.epoch)
 	}
 	if a.IfLast != nil {
-		c.args.add("IF", a.Key, a.condition(w))
+		c.args.add("IF", a.Key, w.condition(*a.IfLast, v))
 	}
 	if a.Part != nil {
 		c.args.add("STEP", a.producerStep())
@@ -145,7 +173,7 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 	if a.IdempotencyKey == "" {
 		c.args.add("")
 	} else {
-		c.window, c.source = a.Window, a.Source
+		c.window = a.Window
 		c.keys.add(IdempotencyKey(stream, a.Tag.Hash))
 		c.addFirstAppend(a)
 	}
@@ -160,19 +188,18 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 	}
 	c.appends++
 	c.records += len(a.Records)
-	a.Outcome = Written // stays correct if the reply is lost and a lookup finds the records
 }
 
 // canAdd reports whether an append fits into the call that is being assembled.
-func (c *atomicCalls) canAdd(a *Atomic) bool {
-	if a.IdempotencyKey != "" && c.window != 0 && (a.Window != c.window || a.Source != c.source) {
+func (c *atomicCalls) canAdd(a *AtomicRequest) bool {
+	if a.IdempotencyKey != "" && c.window != 0 && a.Window != c.window {
 		return false
 	}
 	return c.records+len(a.Records) <= maxCallRecords
 }
 
-// addFirstAppend adds the value of an idempotency key, in the form that parseFirstAppend reads.
-func (c *atomicCalls) addFirstAppend(a *Atomic) {
+// addFirstAppend adds the value of an idempotency key: the last entry ID and a digest of the records.
+func (c *atomicCalls) addFirstAppend(a *AtomicRequest) {
 	var buf [64]byte
 	value := a.Records[len(a.Records)-1].ID.AppendEntry(buf[:0])
 	value = append(value, ' ')
@@ -180,11 +207,11 @@ func (c *atomicCalls) addFirstAppend(a *Atomic) {
 	c.args = encoded{appendBulk(c.args.bytes, value), c.args.words + 1}
 }
 
-func (a *Atomic) condition(on *Writer) string {
-	if a.verifiedOn != on {
-		return paddedEntryID(*a.IfLast)
+func (w *Writer) condition(ifLast evtid.ID, v Verification) string {
+	if !v.isValid(w, w.epoch) {
+		return paddedEntryID(ifLast)
 	}
-	return paddedEntryID(*a.IfLast) + a.verifiedThrough + paddedEntryID(a.Last.ID)
+	return paddedEntryID(ifLast) + v.through + paddedEntryID(v.Last.ID)
 }
 
 // endAtomic completes the script call that is being assembled, if any.
@@ -193,8 +220,9 @@ func (w *Writer) endAtomic() {
 	if c.appends == 0 {
 		return
 	}
-	c.args.add(strconv.FormatInt(millis(c.window), 10), string(c.source))
-	c.window, c.source = 0, NoKeySource
+	c.args.add(strconv.FormatInt(millis(c.window), 10), w.log.epochRequirement())
+	c.keys.add(EpochKey(w.log.stream))
+	c.window = 0
 	name, script := "EVAL", atomicSource
 	if c.loaded {
 		name, script = "EVALSHA", atomicHash
@@ -204,7 +232,7 @@ func (w *Writer) endAtomic() {
 		head.add(name, script, strconv.Itoa(c.keys.words))
 		return append(append(head.bytes, c.keys.bytes...), c.args.bytes...)
 	})
-	c.sizes = append(c.sizes, c.appends)
+	c.sent = append(c.sent, sentCall{c.appends, w.epoch})
 	c.loaded = true
 	c.keys = encoded{bytes: c.keys.bytes[:0]}
 	c.args = encoded{bytes: c.args.bytes[:0]}
@@ -214,53 +242,43 @@ func (w *Writer) endAtomic() {
 	c.appends, c.records = 0, 0
 }
 
-// ReceiveAtomic reads the next reply, which must belong to the AppendAtomic call for a, and sets
-// a.Outcome. It returns the same errors as [Writer.ReceiveAppend].
-func (w *Writer) ReceiveAtomic(a *Atomic) error {
-	reply, err := w.nextAtomicReply()
+// ReceiveAtomic reads the next reply, which must belong to the AppendAtomic call for a. It returns
+// the same errors as [Writer.ReceiveAppend].
+func (w *Writer) ReceiveAtomic(a *AtomicRequest) (AtomicReply, error) {
+	text, err := w.nextAtomicReply()
 	if err != nil {
-		return err
+		return AtomicReply{}, err
 	}
-	word, at, _ := strings.Cut(reply, " ")
-	switch outcome := Outcome(word); outcome {
-	case Written, Behind, Moving, Partial:
-		a.Outcome = outcome
-	case Unrestored:
-		a.Outcome = outcome
-		a.Connection = w.token
+	word, detail, _ := strings.Cut(text, " ")
+	reply := AtomicReply{Outcome: Outcome(word), Epoch: w.atomic.current.epoch}
+	switch reply.Outcome {
+	case Written, Behind, Moving, Partial, Recovering:
 	case Duplicate:
-		a.Outcome = outcome
-		a.First, err = parseFirstAppend(at)
-		if a.First.digest != a.Tag.Digest && !a.AnyRecords {
-			a.Outcome = Mismatch
+		entry, digest, _ := strings.Cut(detail, " ")
+		reply.ID, err = idAtOrBelow(entry)
+		if digest != a.Tag.Digest && !a.AnyRecords {
+			reply.Outcome = Mismatch
 		}
 	case Verify:
-		a.Since = evtid.ID{}
-		if a.verifiedOn == w {
-			a.Since, err = idAtOrBelow(a.verifiedThrough)
-		}
-		a.Outcome = outcome
-		a.verifiedThrough, a.verifiedOn = at, w
+		reply.Verification = Verification{through: detail, epoch: reply.Epoch, writer: w}
 	case OutOfSequence:
-		a.Outcome = outcome
-		a.Producer, err = parseProducer(at)
+		reply.Producer, err = parseProducer(detail)
 	case Conflict:
-		a.Outcome = outcome
-		a.At, err = idAtOrBelow(at)
+		reply.ID, err = idAtOrBelow(detail)
 	default:
-		err = w.conn.Rejected(redis.Error(reply))
+		err = w.conn.Rejected(redis.Error(text))
 	}
-	return err
+	return reply, err
 }
 
 func (w *Writer) nextAtomicReply() (reply string, err error) {
 	c := &w.atomic
 	if len(c.replies) == 0 {
-		n := c.sizes[0]
-		c.sizes = c.sizes[1:]
-		c.replies, c.rejection = w.receiveCall(n)
+		c.current, c.sent = c.sent[0], c.sent[1:]
+		c.replies, c.rejection = w.receiveCall(c.current.appends)
 		if c.rejection != nil {
-			c.replies = make([]string, n)
+			c.replies = make([]string, c.current.appends)
+			w.epoch = "" // the epoch or the connection may have ended
 		}
 	}
 	reply, c.replies = c.replies[0], c.replies[1:]
@@ -269,10 +287,21 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 	case isNoScript(c.rejection):
 		c.loaded = false
 		return string(Behind), nil
+	case rejectedWith(c.rejection, string(Recovering)):
+		return string(Recovering), nil
 	case rejectedWith(c.rejection, string(Moving)):
+		return string(Moving), nil
+	case c.current.epoch != "" && isRedirection(c.rejection):
+		// The other server has another epoch, so a lookup there could not prove what this reply does.
 		return string(Moving), nil
 	}
 	return reply, c.rejection
+}
+
+// isRedirection reports whether the server has rejected a command that another server may accept.
+func isRedirection(err error) bool {
+	rejection, ok := errors.AsType[*ServerError](err)
+	return ok && rejection.Redirected() && !errors.As(err, new(*ConnError))
 }
 
 // receiveCall reads the reply to a call of n appends. The script raises no error after its first
@@ -280,6 +309,12 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 // interpreter or from a proxy. It ends the connection, so that the writer looks up each append.
 func (w *Writer) receiveCall(n int) ([]string, error) {
 	replies, err := receiveAs(w.conn, redis.Strings)
+	if len(replies) == 1 {
+		if epoch, isOther := strings.CutPrefix(replies[0], "EPOCH "); isOther {
+			w.setEpoch(epoch)
+			return slices.Repeat([]string{string(Behind)}, n), nil
+		}
+	}
 	if err == nil && len(replies) != n {
 		return nil, w.conn.Fail(protocolError("the script did not reply to every append"))
 	}
@@ -287,6 +322,20 @@ func (w *Writer) receiveCall(n int) ([]string, error) {
 		return nil, w.conn.Fail(protocolError("the script failed, possibly after a write: " + rejection.Message))
 	}
 	return replies, err
+}
+
+// Epoch returns the last epoch in which this connection found the stream ready, or "". An atomic
+// append to an archived stream that was just buffered cannot be written in any other epoch.
+func (w *Writer) Epoch() string { return w.epoch }
+
+func (w *Writer) setEpoch(epoch string) { w.epoch, w.losses = epoch, w.conn.Losses() }
+
+// forgetDoubtfulEpoch forgets the epoch if another connection has broken, which suggests that Redis
+// has restarted. The next call then cannot write, so it is safe to retry even if it gets no reply.
+func (w *Writer) forgetDoubtfulEpoch() {
+	if w.epoch != "" && w.conn.Losses() != w.losses {
+		w.epoch = ""
+	}
 }
 
 // Token identifies the connection for [Writer.Fence].

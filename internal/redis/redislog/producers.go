@@ -15,8 +15,6 @@ import (
 // Streams protocol recommends.
 const producerTTL = 7 * 24 * time.Hour
 
-var producerAddScript = script("producer_add")
-
 // Producer returns the state of an idempotent producer, identified by its [wire.ProducerHash]. It
 // does not set the field Recent.
 func (l *Log) Producer(ctx context.Context, hash string) (producer.State, error) {
@@ -44,26 +42,10 @@ func parseProducer(value string) (state producer.State, err error) {
 
 // producerStep returns the argument that tells atomic.lua to check and advance a producer's
 // position.
-func (a *Atomic) producerStep() string {
+func (a *AtomicRequest) producerStep() string {
 	expected := ""
 	if a.Part.Expected != nil {
 		expected = a.Part.Expected.String()
 	}
 	return expected + " " + a.Tag.Next + " " + strconv.FormatInt(millis(producerTTL), 10)
-}
-
-// restoredProducers buffers the producer states that a restore has yet to write, by Redis key.
-type restoredProducers map[string]string
-
-func (p restoredProducers) flush(ctx context.Context, l *Log) error {
-	if len(p) == 0 {
-		return nil
-	}
-	keys, args := []string{}, []any{millis(producerTTL)}
-	for key, value := range p {
-		keys = append(keys, key)
-		args = append(args, value)
-	}
-	clear(p)
-	return l.exec(ctx, "restore producers", eval(producerAddScript, keys, args...), nil)
 }

@@ -214,6 +214,6 @@ func (l *Log) Publish(ctx context.Context, batch Batch, prev, w evtid.ID) (publi
 		return false, badArgument("Publish", "w", "must be above the previous watermark")
 	}
 	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), RewindMarkKey(l.stream), IdempotencyRestoredKey(l.stream), IdempotencyArchivedKey(l.stream)}
-	cmd := eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), batch.server, positionOf(batch.newest()), idsWithIdempotencyTag(batch.Records))
+	cmd := eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), batch.server, positionOf(batch.newest()), "")
 	return query(ctx, l, "publish watermark", cmd, redis.Bool)
 }

@@ -29,6 +29,9 @@ type Writer struct {
 	channel string
 	token   string
 	atomic  atomicCalls
+	// epoch is the result of [Writer.Epoch], and losses is conn.Losses() as of that epoch.
+	epoch  string
+	losses int64
 }
 
 // NewWriter dials the connection. Errors are those of any command.
@@ -120,6 +123,8 @@ type Lookup struct {
 	// Found has one record for each ID of the call, in that order. It is the zero Record
 	// if the stream has no entry with that ID.
 	Found []evtlog.Record
+	// State is read last. It is the zero value unless [Log.IsArchived].
+	State State
 }
 
 // Lookup reads the stream's last ID and then the entries with the given IDs, in one round trip. No
@@ -135,8 +140,13 @@ func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
 		entry := id.Entry()
 		w.conn.send(command{"XRANGE", key, entry, entry})
 	}
-	w.conn.send(command{"GET", w.log.stream.Archived()})
-	w.conn.send(command{"XREVRANGE", TrimMarkKey(w.log.stream), "+", "-", "COUNT", "1"})
+	receiveRest := w.receiveMarks
+	if w.log.archived {
+		w.conn.send(w.log.stateCommand())
+		receiveRest = w.receiveState
+	} else {
+		w.conn.send(command{"GET", w.log.stream.Archived()}, command{"XREVRANGE", TrimMarkKey(w.log.stream), "+", "-", "COUNT", "1"})
+	}
 	if err := w.Flush(); err != nil {
 		return Lookup{}, err
 	}
@@ -159,11 +169,26 @@ func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
 			found.Found[i] = part.records[0]
 		}
 	}
-	err = w.receiveMarks(&found) // also after a rejection, so that no reply stays unread
+	err = receiveRest(&found) // also after a rejection, so that no reply stays unread
 	if failure != nil {
 		return found, failure
 	}
 	return found, err
+}
+
+// receiveState reads the reply of the epoch check, which includes the published watermark and the trim mark.
+func (w *Writer) receiveState(found *Lookup) error {
+	state, err := stateOf(w.conn.Receive())
+	if err != nil {
+		return err
+	}
+	found.State, found.Trimmed = state, state.Trimmed
+	found.Top = evtid.Later(found.Top, state.Published)
+	w.epoch = ""
+	if state.Ready() {
+		w.setEpoch(state.Epoch)
+	}
+	return nil
 }
 
 // receiveMarks reads the replies with the published watermark and the trim mark.

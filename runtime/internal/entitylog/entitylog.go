@@ -32,8 +32,12 @@ type Log interface {
 	// this process.
 	FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error)
 	// WaitCommitted waits until a record is archived if the stream uses Commit, and otherwise
-	// returns immediately.
-	WaitCommitted(ctx context.Context, id evtlog.ID) error
+	// returns immediately. lost is true if the record has left the log instead.
+	WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error)
+	// Sync makes later reads include every acknowledged record if the stream uses Commit. The returned
+	// epoch changes whenever unarchived records may have been lost or undone. Without Commit, Sync does
+	// nothing and returns "".
+	Sync(ctx context.Context) (epoch string, err error)
 
 	// Last returns the newest ID of a key, or the zero ID.
 	Last(ctx context.Context, key string) (evtlog.ID, error)

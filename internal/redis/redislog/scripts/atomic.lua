@@ -1,24 +1,26 @@
 -- Runs several atomic appends, each of which writes all of its records or none. A position is an
 -- entry ID that is padded to 21 characters.
 --
--- KEYS: live stream, key index, trim mark, once:restored, this connection's fence; then the Redis
+-- KEYS: live stream, key index, trim mark, undo, this connection's fence; then the Redis
 -- key of each idempotency key, followed by that of its producer if it has one.
--- ARGV: the position of the newest ID when the connection was opened, and the connection's token.
--- Then, for each append:
+-- ARGV: the position of the newest ID when the connection was opened, and the epoch that the caller
+-- expects. Then, for each append:
 --   - with IfLast: 'IF', the record key ('' for the whole stream), and the condition
 --   - with a producer: 'STEP' and "<expected position> <next position> <TTL in ms>"
 --   - the value to store under the idempotency key, or '', and the number of records
 --   - for each record: its key, the number of XADD arguments, and those arguments
 --
--- The last two arguments are the TTL in ms and the KeySource of all idempotency keys.
+-- The last argument is the TTL in ms of all idempotency keys.
 --
 -- A condition is the expected position. After a VERIFY reply, it is followed by the position in
 -- that reply and by the key's last position, which the caller has read from the whole log.
 --
--- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID', 'UNRESTORED',
+-- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID',
 -- 'BEHIND', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
+-- If the caller expects another epoch, nothing is written, and the reply is only 'EPOCH epoch'.
+if has_epoch and epoch ~= ARGV[2] then return {'EPOCH ' .. epoch} end
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
-local window, source = ARGV[#ARGV - 1], ARGV[#ARGV]
+local window = ARGV[#ARGV]
 local marks = call('MGET', unpack(KEYS, 5))
 if marks[1] then return {err = 'VOID the connection was given up'} end
 
@@ -31,6 +33,8 @@ local stream_start, stream_end
 -- These variables track the writes of this call: the newest ID, the new index members, the newest
 -- position of each record key, and the value of each idempotency key.
 local newest, members, by_key, by_once = nil, {}, {}, {}
+-- undo contains the fields of this call's entry in the undo stream (see undo.lua).
+local undo = has_epoch and {'first', ''}
 
 local function later(a, b) return b and a < b and b or a end
 
@@ -43,8 +47,10 @@ local function read_ends()
   end
   stream_start = later(first_position(live) or position(id), first_position(KEYS[3]))
   stream_end = later(stream_start, position(id))
-  whole_above = later(stream_start, ARGV[1])
-  top = later(stream_end, ARGV[1])
+  -- Without an epoch, the server may have lost records before this connection was opened.
+  local doubtful = not has_epoch and ARGV[1]
+  whole_above = later(stream_start, doubtful)
+  top = later(stream_end, doubtful)
 end
 
 -- check returns nil if a condition holds, and otherwise the reply.
@@ -67,30 +73,22 @@ local function check(key, condition)
   if last ~= condition:sub(1, 21) then return 'CONFLICT ' .. last end
 end
 
--- has_all_keys reports whether an idempotency key that Redis lacks is new.
-local function has_all_keys()
-  if source == 'archive' then return restore_state(KEYS[4], server_id(ARGV[2]), window) end
-  if source == 'peer' then return restore_state(KEYS[4], server_id(''), 0) end
-  return call('EXISTS', KEYS[4]) == 0
-end
-
 -- check_once returns nil if an idempotency key is new, and otherwise the reply. known is its value
--- before this call. trusted is the result of has_all_keys.
-local trusted
+-- before this call.
 local function check_once(once, known)
   local first = known or by_once[once]
-  if first then
-    pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
-    return 'DUPLICATE ' .. first
-  end
-  trusted = trusted or has_all_keys()
-  if not trusted then return 'UNRESTORED' end
+  if not first then return nil end
+  pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
+  return 'DUPLICATE ' .. first
 end
+
+-- producer_state is the state that check_producer has last found.
+local producer_state
 
 -- check_producer returns nil if a producer is at the position that its step expects, and otherwise the reply.
 local function check_producer(producer, step)
-  local state = call('GET', producer) or ''
-  if state:sub(23) ~= step:match('^%S*') then return 'PRODUCER ' .. state end
+  producer_state = call('GET', producer) or ''
+  if producer_state:sub(23) ~= step:match('^%S*') then return 'PRODUCER ' .. producer_state end
 end
 
 -- move_producer stores the position of a producer after the record ID. It returns nil or the error.
@@ -143,9 +141,21 @@ local function note_keys()
   end
 end
 
+-- note_undo remembers how to undo the append that was just written.
+local function note_undo(once, producer)
+  local size = #undo
+  if not newest then undo[2] = ids[1] end
+  if not once then return end
+  undo[size + 1] = once
+  undo[size + 2] = ''
+  if not producer then return end
+  undo[size + 3] = producer
+  undo[size + 4] = producer_state
+end
+
 -- The script must not fail after its first write, because the caller would not learn which appends
 -- succeeded.
-local replies, i, last_key, last_word = {}, 3, 5, #ARGV - 2
+local replies, i, last_key, last_word = {}, 3, 5, #ARGV - 1
 while i < last_word do
   local key, condition, step = nil, nil, nil
   if ARGV[i] == 'IF' then
@@ -174,10 +184,12 @@ while i < last_word do
     replies[#replies + 1] = roll_back(failure)
   else
     replies[#replies + 1] = 'WRITTEN'
+    if undo and (once or not newest) then note_undo(once, producer) end
     newest = ids[records]
     if complete then note_keys() end
   end
   i = starts[records + 1]
 end
+if undo and newest then pcall_redis('XADD', KEYS[4], newest, unpack(undo)) end
 if complete and newest and newest ~= cursor then pcall(advance, pcall_redis, cursor, newest, members) end
 return replies

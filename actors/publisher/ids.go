@@ -1,0 +1,138 @@
+package publisher
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/internal/serverclock"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+)
+
+const (
+	// clockInterval is the time between readings of the Redis clock while records are being appended.
+	clockInterval = time.Second
+	// maxClockLead limits the result of clockLead.
+	maxClockLead = 16 // ms
+	// aheadLimit is how far IDs may be ahead of the Redis clock before the publisher is degraded.
+	aheadLimit = time.Minute
+)
+
+// idAllocator generates ascending record IDs from the Redis clock and the process's writer number.
+type idAllocator struct {
+	stream evtlog.StreamName
+	cfg    *Config
+	clock  serverclock.Clock
+	minter evtid.Minter
+	// ms and number are the timestamp, in Unix milliseconds, and the writer number that are reserved
+	// for the current flush.
+	ms     int64
+	number int
+	// lastClockRead is when the Redis clock was last read, in Unix milliseconds of that clock.
+	lastClockRead int64
+	// overtakes counts how many times in a row another process appended a higher ID first. If
+	// topIsStale is true, catchUp must be called before the next ID is generated.
+	overtakes  int
+	topIsStale bool
+}
+
+// tryReserve chooses the timestamp and the writer number for the next flush. It returns false if the
+// number's lease must be renewed first.
+func (a *idAllocator) tryReserve() bool { return a.tryReserveAt(a.now()) }
+
+func (a *idAllocator) now() int64 { return a.clock.Now().UnixMilli() + clockLead(a.overtakes) }
+
+func (a *idAllocator) tryReserveAt(now int64) bool {
+	number, ms, ok := a.cfg.Number.Reserve(now)
+	if ok {
+		a.ms, a.number = ms, number
+	}
+	return ok
+}
+
+// reserve is like tryReserve, but renews the lease if necessary.
+func (a *idAllocator) reserve(ctx context.Context) error {
+	now := a.now()
+	reserved := a.tryReserveAt(now)
+	if reserved {
+		return nil
+	}
+	if err := a.cfg.Number.Renew(ctx); err != nil {
+		return fmt.Errorf("cannot renew the writer number: %w", err)
+	}
+	reserved = a.tryReserveAt(now)
+	if !reserved {
+		return fmt.Errorf("the writer number is not valid at %s", time.UnixMilli(now))
+	}
+	return nil
+}
+
+func (a *idAllocator) next() (evtid.ID, error) { return a.minter.Mint(a.ms, a.number) }
+
+func (a *idAllocator) nextIsConsecutive() bool { return a.minter.NextIsConsecutive(a.ms, a.number) }
+
+// assignAtomic assigns an ID to each record of an atomic append, and returns the last ID. The IDs are
+// consecutive, so that package httpclient can derive all of them from the last.
+func (a *idAllocator) assignAtomic(records []evtlog.Record) (evtid.ID, error) {
+	if err := wire.MintAtomic(&a.minter, a.ms, a.number, records); err != nil {
+		return evtid.ID{}, err
+	}
+	return records[len(records)-1].ID, nil
+}
+
+// startAbove makes all later IDs higher than id.
+func (a *idAllocator) startAbove(id evtid.ID) { a.minter.Advance(id) }
+
+func (a *idAllocator) isFromOtherWriter(id evtid.ID) bool {
+	return a.minter.Last().Less(id) || id.Node() != a.number
+}
+
+// catchUp continues above the stream's highest ID after a record was overtaken.
+func (a *idAllocator) catchUp(ctx context.Context, top evtid.ID) {
+	a.startAbove(top)
+	a.topIsStale = false
+	a.overtakes++
+	if a.minter.Last().UnixMilli() >= a.clock.Now().UnixMilli() {
+		// Wait for the clock, so that competing writers do not push the IDs into the future.
+		_ = supervise.Wait(ctx, time.Millisecond)
+	}
+}
+
+// clockLead returns how many milliseconds ahead of the clock to generate IDs after the given number
+// of consecutive overtakes. The lead keeps a writer with a slow connection from starving.
+func clockLead(overtakes int) int64 {
+	if overtakes < 2 {
+		return 0
+	}
+	return min(int64(1)<<min(overtakes-1, 10), maxClockLead)
+}
+
+func (a *idAllocator) hasReadClock() bool { return a.lastClockRead != 0 }
+
+// clockDue reports whether the Redis clock must be read again. It never becomes true while the
+// stream is idle, because only a flush advances a.ms.
+func (a *idAllocator) clockDue() bool { return a.ms-a.lastClockRead >= clockInterval.Milliseconds() }
+
+// noteClockRequest keeps clockDue false while the reply is outstanding.
+func (a *idAllocator) noteClockRequest() { a.lastClockRead = a.ms }
+
+func (a *idAllocator) observeClock(server, sent time.Time) {
+	jumped := a.clock.Observe(server, sent, time.Now())
+	if jumped {
+		a.cfg.Logger.Warn("ignoring jump of the Redis clock", "stream", a.stream, "reported", server, "expected", a.clock.Now())
+	}
+	a.lastClockRead = a.clock.Now().UnixMilli()
+}
+
+// checkSkew returns an error if the stream's newest ID is far ahead of the Redis clock. Appends
+// still succeed, but reads by time find the records at the wrong time.
+func (a *idAllocator) checkSkew(newest evtid.ID) error {
+	ahead := time.Duration(newest.UnixMilli()-a.ms) * time.Millisecond
+	if ahead <= aheadLimit {
+		return nil
+	}
+	return fmt.Errorf("the IDs of %s are %s ahead of the Redis clock, so new records carry future timestamps; correct the clock if it is slow", a.stream, ahead.Round(time.Second))
+}
