@@ -19,7 +19,7 @@ func Example_gap() {
 	live := new(archivetest.MemoryLive)
 	_ = live.Append(archivetest.Records(1, 5)...)
 	live.TrimThrough(archivetest.ID(3))
-	reader := logreader.New(evtlog.StreamName("cm/feed"), live, nil)
+	reader := logreader.New(evtlog.StreamName("cm/feed"), live, live, nil)
 
 	window := evtlog.Window{After: archivetest.ID(1)}
 	for range 2 {

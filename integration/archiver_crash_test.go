@@ -11,7 +11,6 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -32,7 +31,7 @@ func TestArchiverCrashAtAnyStepLosesNoRecord(t *testing.T) {
 			_, log := startWithStream(t, srv, runtime.StreamConfig{})
 			store := openArchiveFile(t)
 			live := openRedisLog(t, srv)
-			reader := logreader.New(streamName, live, store)
+			_, reader := startWithStream(t, srv, runtime.StreamConfig{ReadOnly: true, Archive: store})
 			got := newReceipts()
 			for range 3 {
 				appendLoop(testContext(t), t, log, 4, 50, got, nil)

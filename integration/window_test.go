@@ -8,9 +8,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // This test reads time windows whose bounds fall on or next to records, several of which share a
@@ -43,7 +43,7 @@ func TestTimeWindowBoundsHoldAcrossTiers(t *testing.T) {
 	at(time.Second, 5, 8)
 	at(2*time.Second, 0, 0)
 
-	reader := logreader.New(streamName, log, store)
+	_, reader := startWithStream(t, srv, runtime.StreamConfig{ReadOnly: true, Archive: store})
 	expect := func(what string, from, to time.Time, want []evtid.ID) {
 		t.Helper()
 		w, err := evtlog.Between(from, to)
@@ -82,17 +82,21 @@ func TestTimeWindowBoundsHoldAcrossTiers(t *testing.T) {
 
 	// Place the watermark between two records of the same millisecond.
 	var archived evtid.ID
+	state, err := log.BeginEpoch(ctx, redislog.State{Phase: redislog.Missing}, redislog.Checking)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, upTo := range []int{3, 6} {
 		records, _, err := log.Page(ctx, archived, all[upTo-1], 100)
 		if err != nil {
 			t.Fatal(err)
 		}
-		before := archived
+		state.Published = archived
 		archived, err = store.Append(ctx, streamName, archived, records)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := log.Publish(ctx, redislog.Batch{}, before, archived); err != nil {
+		if err := log.FinishRecovery(ctx, state, archived, redislog.Settings{}); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("%d archived, still live too", upTo))

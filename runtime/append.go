@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/evtlog/evtlog"
@@ -17,19 +18,21 @@ import (
 // empty. Use the result for [evtlog.Precondition.IfLast]. With [Commit] durability, Last considers
 // only archived records. It returns the same errors as [Stream.Read].
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
-	return s.last(ctx, "")
+	return lastID(ctx, s.reader.ReadVisible, "")
 }
 
-// lastThrough returns the ID of the key's newest record whose ID is at most to. In all unexported
-// methods, an empty key means the whole stream.
-func (s *Stream) lastThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.ID, error) {
-	last, err := s.lastRecordThrough(ctx, key, to)
+// readFunc reads the records of a key. In all unexported functions, an empty key means the whole stream.
+type readFunc func(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error]
+
+// lastID returns the ID of the key's newest record, or the zero ID.
+func lastID(ctx context.Context, read readFunc, key string) (evtlog.ID, error) {
+	last, err := lastRecordThrough(ctx, read, key, evtid.Max)
 	return last.ID, err
 }
 
-// lastRecordThrough is lastThrough for a caller that also needs the record's Source.
-func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.Record, error) {
-	last, err := s.firstRecord(ctx, key, evtlog.Window{To: to, Reverse: true})
+// lastRecordThrough returns the ID and the Source of the key's newest record whose ID is at most to.
+func lastRecordThrough(ctx context.Context, read readFunc, key string, to evtlog.ID) (evtlog.Record, error) {
+	last, err := firstRecord(ctx, read, key, evtlog.Window{To: to, Reverse: true})
 	gap := tier.AsGap(err)
 	switch {
 	case gap == nil:
@@ -37,7 +40,7 @@ func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID
 	case gap.After.IsZero():
 		return evtlog.Record{}, nil
 	}
-	return s.lastRecordThrough(ctx, key, gap.After)
+	return lastRecordThrough(ctx, read, key, gap.After)
 }
 
 // AppendAtomic appends the records as one unit if the precondition holds, and returns the ID of the
@@ -177,7 +180,7 @@ func (g preconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.
 	s := g.stream
 	survivesLossOfRedis := known.ID.IsZero() || known.Source == evtlog.Archived
 	if survivesLossOfRedis && !since.IsZero() && !since.Less(known.ID) {
-		newer, err := s.firstRecord(ctx, g.key, evtlog.Window{After: since, To: evtid.Max, Reverse: true})
+		newer, err := firstRecord(ctx, s.reader.ReadKey, g.key, evtlog.Window{After: since, To: evtid.Max, Reverse: true})
 		if err == nil {
 			if newer.ID.IsZero() {
 				return known, nil
@@ -185,7 +188,7 @@ func (g preconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.
 			return newer, nil
 		}
 	}
-	last, err := s.lastRecordThrough(ctx, g.key, evtid.Max)
+	last, err := lastRecordThrough(ctx, s.reader.ReadKey, g.key, evtid.Max)
 	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.archive == nil {
 		err = &evtlog.UnreachableError{Stream: e.Stream, After: e.After, To: e.To,
 			Reason: "they were trimmed from Redis, and this process has no archive; set StreamConfig.Archive (archive in the server configuration), or append through a process that uses the archive"}
@@ -194,9 +197,9 @@ func (g preconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.
 }
 
 // firstRecord returns the ID and the Source of the first record that a read yields, or the zero Record.
-func (s *Stream) firstRecord(ctx context.Context, key string, w evtlog.Window) (evtlog.Record, error) {
+func firstRecord(ctx context.Context, read readFunc, key string, w evtlog.Window) (evtlog.Record, error) {
 	w.Limit = 1
-	for r, err := range s.reader.ReadKey(ctx, key, w) {
+	for r, err := range read(ctx, key, w) {
 		return evtlog.Record{ID: r.ID, Source: r.Source}, err
 	}
 	return evtlog.Record{}, nil

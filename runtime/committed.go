@@ -1,14 +1,13 @@
 package runtime
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -16,7 +15,9 @@ import (
 // may be lost, and its writer then appends it again under another ID, so nobody may act on such a
 // record.
 //
-// Stream.reader still includes unarchived records, because preconditions and lags depend on them.
+// A process that does not write the stream learns its durability from the epoch check, together
+// with each read. Preconditions and entities still read unarchived records, and wait for the archive
+// before they reveal one.
 
 // hidesUnarchived reports whether the user has opened the stream with Commit durability. A
 // dead-letter stream has that durability only so that it is archived promptly: its appends do not
@@ -25,73 +26,35 @@ func (s *Stream) hidesUnarchived() bool {
 	return s.cfg.Durability == Commit && s.role != deadLetterRole
 }
 
-// archivedEnd returns the ID up to which records are archived. The watermark published in Redis counts
-// too, so that a read from an outdated copy of the archive fails instead of ending early.
-func (s *Stream) archivedEnd(ctx context.Context) (evtid.ID, error) {
-	published, err := s.redis.PublishedWatermark(ctx)
-	if err != nil {
-		return evtid.ID{}, fmt.Errorf("cannot read %s: %w", s.name, err)
-	}
-	w, err := s.reader.Watermark(ctx)
-	if err != nil {
-		return evtid.ID{}, err
-	}
-	return evtid.Later(w, published), nil
+// isVisible reports whether users may see a record that was read from Redis in the epoch of state.
+func isVisible(id evtid.ID, state redislog.State) bool {
+	return !state.Settings.Commit || !state.Published.Less(id)
 }
 
-// read returns the records of a window that users may see. The key "" means the whole stream.
-func (s *Stream) read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
-	if !s.hidesUnarchived() {
-		return s.reader.ReadKey(ctx, key, w)
-	}
-	return func(yield func(evtlog.Record, error) bool) {
-		archived, err := s.archivedPart(ctx, w)
-		if err != nil {
-			yield(evtlog.Record{}, err)
-			return
-		}
-		if archived.After.Less(archived.To) {
-			s.reader.ReadKey(ctx, key, archived)(yield)
-		}
-	}
-}
-
-// archivedPart ends a window at the watermark. The result is empty unless After < To.
-func (s *Stream) archivedPart(ctx context.Context, w evtlog.Window) (evtlog.Window, error) {
-	if err := w.Check(); err != nil {
-		return w, err
-	}
-	end, err := s.archivedEnd(ctx)
-	w.To = evtid.Earlier(cmp.Or(w.To, end), end)
-	return w, err
-}
-
-// last returns the ID of the newest record that users may see, or the zero ID.
-func (s *Stream) last(ctx context.Context, key string) (evtid.ID, error) {
-	if !s.hidesUnarchived() {
-		return s.lastThrough(ctx, key, evtid.Max)
-	}
-	end, err := s.archivedEnd(ctx)
+// confirmRead returns the state that decides which records are visible, after they were read from
+// Redis. before is a state from before that read.
+func (s *Stream) confirmRead(ctx context.Context, before redislog.State) (redislog.State, error) {
+	after, err := s.recovery.AwaitReadable(ctx)
 	if err != nil {
-		return evtid.ID{}, err
+		return after, err
 	}
-	if end.IsZero() {
-		return end, nil
+	if after.Settings.Commit && !after.Continues(before) {
+		return after, fmt.Errorf("%w: Redis may have lost data of %s during the call; try again", evtlog.ErrRecovering, s.name)
 	}
-	return s.lastThrough(ctx, key, end)
+	return after, nil
 }
 
 // awaitVisible returns nil once users may learn of a record that was just found in Redis. id may be zero.
 func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
-	if !s.hidesUnarchived() {
-		return nil
-	}
-	published, err := s.redis.PublishedWatermark(ctx)
+	state, err := s.recovery.AwaitReadable(ctx)
 	if err != nil {
 		return err
 	}
-	if !published.Less(id) {
+	if isVisible(id, state) {
 		return nil
+	}
+	if s.archive == nil {
+		return fmt.Errorf("%w: record %s is not archived yet; try again", evtlog.ErrUnavailable, id)
 	}
 	err = s.awaitArchive(ctx, id)[0]
 	if errors.Is(err, evtlog.ErrNotArchived) || errors.Is(err, errMissingEverywhere) {

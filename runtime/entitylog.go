@@ -111,7 +111,7 @@ func (l *entityLog) Last(ctx context.Context, key string) (evtlog.ID, error) {
 	if _, err := l.stream.includeAcknowledged(ctx); err != nil {
 		return evtlog.ID{}, err
 	}
-	return l.stream.lastThrough(ctx, key, evtid.Max)
+	return lastID(ctx, l.stream.reader.ReadKey, key)
 }
 
 func (l *entityLog) Sync(ctx context.Context) (epoch string, err error) {

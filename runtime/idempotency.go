@@ -5,12 +5,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -64,13 +61,4 @@ func (g preconditionLog) wasErased(ctx context.Context, id evtid.ID) bool {
 	}
 	floor, err := s.archive.Floor(ctx, s.name)
 	return err == nil && floor.Deleted.Less(id)
-}
-
-// inBackground makes an actor report that it is ready as soon as it starts, so that Open does not
-// wait for its work.
-func inBackground(spec supervise.Spec) supervise.Spec {
-	return supervise.Spec{Name: spec.Name, New: func(self *supervise.Self) actor.Actor {
-		self.Ready()
-		return spec.New(self)
-	}}
 }

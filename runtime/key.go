@@ -115,7 +115,7 @@ func (k *Key) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record
 	if err != nil {
 		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
 	}
-	return s.read(ctx, key, w)
+	return s.reader.ReadVisible(ctx, key, w)
 }
 
 // Follow yields the stored and future records of this key, as [Stream.Follow] does. If the key is
@@ -131,7 +131,7 @@ func (k *Key) Last(ctx context.Context) (evtlog.ID, error) {
 	if err != nil {
 		return evtlog.ID{}, err
 	}
-	return s.last(ctx, key)
+	return lastID(ctx, s.reader.ReadVisible, key)
 }
 
 // check returns an error if the key is invalid, or if the fields name another one.

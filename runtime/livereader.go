@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -50,36 +48,6 @@ type liveReader struct {
 	interrupt context.CancelFunc
 }
 
-// liveMode says what the live reader fetches after an append.
-type liveMode uint8
-
-const (
-	readRecords liveMode = iota
-	// readEnd only moves the top of the liveStream, which stays empty.
-	readEnd
-)
-
-// followedStream is the reader's state for a stream that has followers, or had some within
-// liveLinger.
-type followedStream struct {
-	*liveStream
-	mode   liveMode
-	redis  *redislog.Log
-	copies *staleness.Source
-	// lastEntry is the Redis entry ID after which the reader waits. It is greater than top if
-	// another client has written an entry whose ID cannot be represented as a record ID.
-	lastEntry string
-	// checkedAt is when the end of the stream was last looked up, and restarts is the Redis restart
-	// count at that time.
-	checkedAt time.Time
-	restarts  int64
-	// rejectedAt is when Redis last rejected a check.
-	rejectedAt time.Time
-	// liveReader.mu guards followers and lastLeftAt.
-	followers  int
-	lastLeftAt time.Time
-}
-
 // liveReaders holds the live readers of a runtime. There is one for a single Redis server, and one
 // per queue in a Redis Cluster, where queues can be on different servers.
 type liveReaders struct {
@@ -98,7 +66,7 @@ func newLiveReaders(ctx context.Context, client *redislog.Client, copies *stalen
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, leave func()) {
+func (r *liveReaders) join(redis *redislog.Log) (s *liveStream, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	group := r.client.WatchGroup(redis.Stream())
@@ -107,7 +75,7 @@ func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, l
 		reader = &liveReader{budget: &r.budget, client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followedStream{}, interrupt: func() {}}
 		r.byGroup[group] = reader
 	}
-	return reader.join(redis, mode)
+	return reader.join(redis)
 }
 
 // wait waits until all live readers have ended. Cancel r.ctx first.
@@ -120,13 +88,13 @@ func (r *liveReaders) wait() {
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, leave func()) {
+func (r *liveReader) join(redis *redislog.Log) (s *liveStream, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	name := redis.Stream()
 	f := r.streams[name]
-	if f == nil || f.mode != mode { // the stream may have been reopened with another durability
-		f = &followedStream{liveStream: newLiveStream(r.budget), redis: redis, mode: mode, copies: r.copies}
+	if f == nil || f.redis.IsArchived() != redis.IsArchived() { // the stream may have been reopened with an archive
+		f = &followedStream{liveStream: newLiveStream(r.budget), redis: redis, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -194,29 +162,41 @@ func (r *liveReader) serve() error {
 		if err != nil {
 			return err
 		}
-		watched := make([]redislog.Watched, len(streams))
-		for i, s := range streams {
-			watched[i] = redislog.Watched{Log: s.redis, After: s.lastEntry}
-		}
 		if joined.Err() != nil {
 			continue
 		}
-		err = w.Wait(joined, watched, block)
-		switch {
-		case joined.Err() != nil:
-			return errJoined // this has closed the connection
-		case err != nil:
+		if err := r.readNext(joined, w, streams, block); err != nil {
 			return err
 		}
-		for i, s := range streams {
-			if !watched[i].Appended {
-				continue
-			}
-			if err := s.read(r.ctx, watched[i].After); err != nil {
-				return err
-			}
+	}
+}
+
+// readNext waits until some of the streams have new records, and reads them.
+func (r *liveReader) readNext(joined context.Context, w *redislog.Watcher, streams []*followedStream, block time.Duration) error {
+	var watched []redislog.Watched
+	var owners []*followedStream
+	for _, s := range streams {
+		for _, signal := range s.signals() {
+			watched = append(watched, signal)
+			owners = append(owners, s)
 		}
 	}
+	err := w.Wait(joined, watched, block)
+	switch {
+	case joined.Err() != nil:
+		return errJoined // this has closed the connection
+	case err != nil:
+		return err
+	}
+	for i, signal := range watched {
+		if !signal.Appended {
+			continue
+		}
+		if err := owners[i].read(r.ctx, signal); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // readable checks the streams, and returns those that can be read and how long to wait for them.
@@ -274,95 +254,4 @@ func (r *liveReader) fail(err error) {
 	for _, s := range r.streams {
 		s.fail(err)
 	}
-}
-
-// check resets the buffer if records may have disappeared: after a restart of Redis, or if the
-// stream now ends before the last buffered record because it was deleted. Followers then read from
-// the log. Normally check contacts Redis only once per liveBlock.
-func (s *followedStream) check(ctx context.Context) error {
-	if !s.restarted() && s.err == nil && time.Since(s.checkedAt) < liveBlock {
-		return nil
-	}
-	restarts := s.redis.Restarts()
-	last, err := s.redis.Last(ctx)
-	if err != nil {
-		return err
-	}
-	first := s.checkedAt.IsZero()
-	s.checkedAt = time.Now()
-	if first || s.restarted() || last.Less(s.top) {
-		s.restarts = restarts
-		s.reset(last)
-		s.lastEntry = last.Entry()
-	}
-	s.resume()
-	return nil
-}
-
-func (s *followedStream) restarted() bool { return s.redis.Restarts() != s.restarts }
-
-// read adds the records that were appended above top. appended is the Redis ID that the
-// watcher has reported.
-func (s *followedStream) read(ctx context.Context, appended string) error {
-	s.lastEntry = appended
-	if s.mode == readEnd {
-		return s.skipToEnd(ctx)
-	}
-	for more := true; more; {
-		token := s.copies.Token()
-		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
-		if err != nil {
-			return err
-		}
-		if s.restarted() {
-			return nil // the next check resets the buffer
-		}
-		more = wire.PageFull(page, livePage)
-		whole, err := s.isContiguous(ctx, page, published)
-		if err != nil {
-			return err
-		}
-		if !whole {
-			return s.skipToEnd(ctx)
-		}
-		if len(page) > 0 && page[0].ID == s.top {
-			page = page[1:]
-		}
-		for i := range page {
-			page[i].Fields = wire.HideReserved(page[i].Fields)
-		}
-		if len(page) > 0 {
-			s.add(page, token)
-			s.lastEntry = s.top.Entry()
-		}
-	}
-	return nil
-}
-
-// skipToEnd resets the buffer to the current end of the stream.
-func (s *followedStream) skipToEnd(ctx context.Context) error {
-	last, err := s.redis.Last(ctx)
-	if err != nil {
-		return err
-	}
-	s.reset(last)
-	if end := last.Entry(); redislog.LessEntry(s.lastEntry, end) {
-		s.lastEntry = end
-	}
-	return nil
-}
-
-// isContiguous reports whether page, which was read from s.top (inclusive), continues the buffer
-// without a gap. published is the watermark in Redis.
-func (s *followedStream) isContiguous(ctx context.Context, page []evtlog.Record, published evtid.ID) (bool, error) {
-	if len(page) == 0 || page[0].ID != s.top {
-		return published == s.top && !s.top.IsZero(), nil // top was the last record that was archived and trimmed
-	}
-	// Redis still holds the record at top, so no later record was trimmed. It may, however, have
-	// lost later records that the archive contains.
-	if !s.top.Less(published) {
-		return true, nil
-	}
-	hole, err := s.redis.Hole(ctx)
-	return !s.top.Less(hole), err
 }

@@ -167,14 +167,14 @@ func TestLiveReaderResetsAfterStreamDeletion(t *testing.T) {
 	write(2)
 	srv.Do("DEL", s.redis.Stream().Key())
 	write(9)
-	if err := s.read(t.Context(), nthID(9).Entry()); err != nil {
+	if err := s.read(t.Context(), redislog.Watched{After: nthID(9).Entry()}); err != nil {
 		t.Fatal(err)
 	}
 	if v := s.viewAfter(nthID(1)); v.covered || v.top != nthID(9) {
 		t.Errorf("above 1 the live reader has %d records, up to %s", len(v.records), v.top)
 	}
 	write(10)
-	if err := s.read(t.Context(), nthID(10).Entry()); err != nil {
+	if err := s.read(t.Context(), redislog.Watched{After: nthID(10).Entry()}); err != nil {
 		t.Fatal(err)
 	}
 	if v := s.viewAfter(nthID(9)); !v.covered || len(v.records) != 1 {
@@ -189,41 +189,19 @@ func TestLiveReaderResetsAfterServerChange(t *testing.T) {
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
 	s, write := liveReaderAtOne(t, srv)
 	write(2)
-	if err := s.read(t.Context(), nthID(2).Entry()); err != nil || s.top != nthID(2) {
+	if err := s.read(t.Context(), redislog.Watched{After: nthID(2).Entry()}); err != nil || s.top != nthID(2) {
 		t.Fatalf("read up to %s, %v", s.top, err)
 	}
 	srv.Do("DEBUG", "CHANGE-REPL-ID") // makes Redis look like a different server
 	srv.Do("CLIENT", "KILL", "TYPE", "normal")
 	write(9)
 	for range 3 {
-		if err := errors.Join(s.read(t.Context(), nthID(9).Entry()), s.check(t.Context())); err != nil {
+		if err := errors.Join(s.read(t.Context(), redislog.Watched{After: nthID(9).Entry()}), s.check(t.Context())); err != nil {
 			t.Log(err) // the connection was closed
 		}
 	}
 	if v := s.viewAfter(nthID(2)); v.covered || v.top != nthID(9) {
 		t.Errorf("above 2 the live reader has %d records, up to %s", len(v.records), v.top)
-	}
-}
-
-func TestBeyondEnd(t *testing.T) {
-	for _, c := range []struct {
-		what                    string
-		cursor, last, watermark uint64
-		want                    bool
-	}{
-		{what: "from the beginning of nothing"},
-		{what: "at the top", cursor: 5, last: 5},
-		{what: "below the top", cursor: 3, last: 5},
-		{what: "the stream is gone, archived", cursor: 5, watermark: 5},
-		{what: "the stream is gone, archived in part", cursor: 5, watermark: 4, want: true},
-		{what: "the stream is gone", cursor: 5, want: true},
-		{what: "created again and archived", cursor: 5, last: 2, watermark: 7},
-		{what: "created again", cursor: 5, last: 2, want: true},
-		{what: "created again, and already above it", cursor: 5, last: 9},
-	} {
-		if got := beyondEnd(nthID(c.cursor), nthID(c.last), nthID(c.watermark)); got != c.want {
-			t.Errorf("%s: %v, want %v", c.what, got, c.want)
-		}
 	}
 }
 
@@ -414,7 +392,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 		}
 		switch len(got) {
 		case 1:
-			live, leave := log.live.join(log.redis, readRecords)
+			live, leave := log.live.join(log.redis)
 			wait.For(t, "the live reader", func() bool { return live.viewAfter(ids[0]).running })
 			leave()
 			write(append(ids[1:3:3], lost...)...)

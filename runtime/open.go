@@ -78,9 +78,9 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	s := &Stream{
 		rt: rt, cfg: cfg, name: cfg.Name, role: cfg.role(), redis: redis,
 		streamArchive: streamArchive{archive: cfg.Archive},
-		reader:        logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
-		losses:       lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
-		streamActors: streamActors{node: node, started: map[string]bool{}, starting: make(chan struct{}, 1)},
+		live:          rt.live,
+		losses:        lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
+		streamActors:  streamActors{node: node, started: map[string]bool{}, starting: make(chan struct{}, 1)},
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.holdsDeliveries = s.hidesUnarchived()
@@ -90,6 +90,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		s.positions = s.newPositions()
 	}
 	s.recovery = s.newRecoverer(source)
+	s.reader = logreader.New(cfg.Name, redis, s.recovery, cfg.Archive)
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
@@ -148,11 +149,7 @@ func (s *Stream) backgroundActors(monitor *activity.Monitor) []supervise.Spec {
 	if s.role == writerRole {
 		specs = slices.Concat(specs, s.trimmers(), s.upkeepSpecs())
 	}
-	specs = append(specs, monitor.Spec(), s.lossDetector())
-	if s.archive != nil {
-		specs = append(specs, s.readPreparer())
-	}
-	return specs
+	return append(specs, monitor.Spec(), s.lossDetector())
 }
 
 func (rt *Runtime) isTemporary() bool { return rt.host != nil && rt.host.Temporary() }
@@ -239,25 +236,6 @@ func (s *Stream) lossDetector() supervise.Spec {
 		return activity.ErrUnfinished
 	})
 	return s.activity.AsleepIfEmpty(spec)
-}
-
-// readPreparer returns an actor that makes an empty read at the start and after each restart of
-// Redis. The first read after a restart needs the archive. Making that read early lets users read
-// from Redis even if the archive becomes unavailable later.
-func (s *Stream) readPreparer() supervise.Spec {
-	prepared := int64(-1)
-	spec := s.activity.Periodic("reader", func(ctx context.Context) error {
-		if restarts := s.redis.Restarts(); restarts != prepared {
-			for _, err := range s.reader.Read(ctx, evtlog.Window{After: evtid.Max}) {
-				if err != nil {
-					return activity.ErrUnfinished // other actors report the error
-				}
-			}
-			prepared = restarts
-		}
-		return nil
-	})
-	return inBackground(spec)
 }
 
 // startWriter starts the stream's publisher unless it is already running.

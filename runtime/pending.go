@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,7 +45,7 @@ const pendingPerPage = 200
 // Pending lists the records that the group's consumers, in any process, have read but not finished.
 // Retried dead letters that have had an attempt come first, followed by the other records, oldest
 // first. The list is not a consistent snapshot, because the consumers keep working. Pending works
-// on a read-only stream.
+// on a read-only stream. With [Commit] durability, it omits the records that are not archived yet.
 func (g *Group) Pending(ctx context.Context) iter.Seq2[PendingRecord, error] {
 	return func(yield func(PendingRecord, error) bool) {
 		failed := failedKeys{}
@@ -89,6 +90,11 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 			yield(nil, err)
 			return
 		}
+		before, err := g.stream.recovery.AwaitReadable(ctx)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
 		for retried, err := range g.stream.redis.Group(g.name).AttemptedRedrives(ctx) {
 			if err != nil {
 				yield(nil, err)
@@ -103,11 +109,20 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 				yield(nil, err)
 				return
 			}
-			if !yield(g.withFailures(ctx, pendingOfPeeked(peeked))) {
+			if !yield(g.visiblePending(ctx, pendingOfPeeked(peeked), before)) {
 				return
 			}
 		}
 	}
+}
+
+// visiblePending returns the records of a page that users may see, including their last errors.
+func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before redislog.State) ([]PendingRecord, error) {
+	state, err := g.stream.confirmRead(ctx, before)
+	if err != nil {
+		return nil, err
+	}
+	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !isVisible(p.ID, state) }))
 }
 
 func pendingOfRedrives(items []redislog.Redrive) (page []PendingRecord) {
@@ -210,12 +225,9 @@ func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter
 	if err := dead.startWriter(ctx); err != nil {
 		return DeadLetter{}, err
 	}
-	p, err := g.findPending(ctx, record)
+	p, err := g.awaitPending(ctx, record)
 	if err != nil {
 		return DeadLetter{}, err
-	}
-	if err := g.stream.awaitVisible(ctx, record); err != nil { // otherwise Retry could deliver an unarchived record
-		return DeadLetter{}, g.deadLetterError(record, err)
 	}
 	// The letter is stored before the record is acknowledged, so that a crash loses neither.
 	stored := evtlog.Record{Fields: p.deadLetter(g.name, time.Now()).Fields()}
@@ -263,6 +275,24 @@ func (p PendingRecord) deadLetter(group string, now time.Time) redislog.DeadLett
 		reason += ", last error: " + p.LastError
 	}
 	return redislog.DeadLetter{Record: p.Record, Group: group, Reason: reason, Attempts: p.Attempts, First: p.FailedAt, Last: now}
+}
+
+// awaitPending is findPending, and waits until users may see the record. Otherwise Retry could deliver
+// an unarchived record from its dead letter.
+func (g *Group) awaitPending(ctx context.Context, id evtlog.ID) (PendingRecord, error) {
+	before, err := g.stream.recovery.AwaitReadable(ctx)
+	if err != nil {
+		return PendingRecord{}, err
+	}
+	p, err := g.findPending(ctx, id)
+	if err != nil {
+		return PendingRecord{}, err
+	}
+	if err := g.stream.awaitVisible(ctx, id); err != nil {
+		return PendingRecord{}, g.deadLetterError(id, err)
+	}
+	_, err = g.stream.confirmRead(ctx, before)
+	return p, err
 }
 
 // findPending returns the pending record with the given ID, including its fields.

@@ -107,8 +107,6 @@ type streamArchive struct {
 	firstUpload lifecycle.FirstUpload
 	// holdsDeliveries is true if handlers receive only archived records.
 	holdsDeliveries bool
-	// tail serves the followers if the stream hides unarchived records.
-	tail archiveTail
 }
 
 // checkWritable returns an error if this runtime does not write the stream.
@@ -198,7 +196,7 @@ func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 // duplicates. The zero Window selects all records. With [Commit] durability, the read ends at the
 // newest archived record. See [evtlog.Reader] for the errors.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
-	return s.read(ctx, "", w)
+	return s.reader.ReadVisible(ctx, "", w)
 }
 
 // ArchiveAndTrim immediately does the work that otherwise runs about once a second. It archives all

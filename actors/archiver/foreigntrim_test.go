@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -184,7 +185,7 @@ func TestReadWithoutArchiveReportsForeignTrim(t *testing.T) {
 	w.cycleOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
 	var last error
-	for _, err := range logreader.New(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
+	for _, err := range logreader.New(feed, w.log, recovery.New(recovery.Config{Log: w.log}), nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
 		last = err
 	}
 	if e, ok := errors.AsType[*evtlog.UnreachableError](last); !ok || e.To != id(41).Prev() {

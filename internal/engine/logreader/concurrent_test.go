@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
@@ -55,7 +56,7 @@ func TestReadDuringConcurrentAppendsAndArchiving(t *testing.T) {
 // readAll reads the whole stream and checks that it holds every record that had
 // been appended when the read began, in order.
 func readAll(r *logreader.Reader, live *archivetest.MemoryLive, reverse bool) error {
-	top, err := live.Last(context.Background())
+	top, _, err := live.End(context.Background())
 	if err != nil {
 		return err
 	}
@@ -85,39 +86,31 @@ func readAll(r *logreader.Reader, live *archivetest.MemoryLive, reverse bool) er
 // fixedPage is a fake Redis that always returns the same page.
 type fixedPage struct{ records []evtlog.Record }
 
-func (b fixedPage) Last(context.Context) (evtid.ID, error) {
-	return b.records[len(b.records)-1].ID, nil
-}
+var fixedState = redislog.State{Phase: redislog.Ready, Published: number(1).Prev()}
 
-func (b fixedPage) Restarts() int64 { return 0 }
+func (b fixedPage) HasArchive(redislog.State) bool { return true }
+
+func (b fixedPage) AwaitReadable(context.Context) (redislog.State, error) { return fixedState, nil }
+
+func (b fixedPage) End(context.Context) (evtid.ID, redislog.State, error) {
+	return b.records[len(b.records)-1].ID, fixedState, nil
+}
 
 func (b fixedPage) Removed(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
 
-func (b fixedPage) Hole(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
-
-func (b fixedPage) WholeAbove(context.Context) (evtid.ID, bool, error) { return evtid.ID{}, true, nil }
-
-func (b fixedPage) Page(_ context.Context, after, _ evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
-	i := int(after.UnixMilli() - evtid.EpochMillis)
-	if i > 0 && after.Less(number(i)) {
+func (b fixedPage) ReadPage(_ context.Context, q redislog.PageQuery) ([]evtlog.Record, redislog.State, error) {
+	i := int(q.After.UnixMilli() - evtid.EpochMillis)
+	if i > 0 && q.After.Less(number(i)) {
 		i--
 	}
-	return b.records[i:min(i+n, len(b.records))], number(1).Prev(), nil
-}
-
-func (b fixedPage) KeyPage(context.Context, string, evtlog.Window, bool) ([]evtlog.Record, evtid.ID, error) {
-	return nil, evtid.ID{}, nil
-}
-
-func (b fixedPage) PageBefore(context.Context, evtid.ID, evtid.ID, int) ([]evtlog.Record, error) {
-	return nil, nil
+	return b.records[i:min(i+q.Limit, len(b.records))], fixedState, nil
 }
 
 // The records of a page are passed on as they are: what a read allocates does not
 // depend on how many there are.
 func TestReadAllocatesNothingPerRecord(t *testing.T) {
 	b := fixedPage{archivetest.Records(1, 50_000)}
-	r := logreader.New(feed, b, archivetest.NewMemory())
+	r := logreader.New(feed, b, b, archivetest.NewMemory())
 	allocs := testing.AllocsPerRun(5, func() {
 		n := 0
 		for _, err := range r.Read(t.Context(), evtlog.Window{After: number(1).Prev()}) {
@@ -137,7 +130,7 @@ func TestReadAllocatesNothingPerRecord(t *testing.T) {
 
 func BenchmarkReadLive(b *testing.B) {
 	live := fixedPage{archivetest.Records(1, 10_000)}
-	r := logreader.New(feed, live, nil)
+	r := logreader.New(feed, live, live, nil)
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, err := range r.Read(context.Background(), evtlog.Window{After: number(1).Prev()}) {

@@ -7,41 +7,16 @@ import "github.com/evtlog/evtlog/evtid"
 type Step string
 
 const (
-	// AskWatermark means that Redis has no published watermark, so only the archive knows how far
-	// Redis may have been trimmed. Read the archive's watermark and decide again.
-	AskWatermark Step = "ask the watermark"
 	// YieldPage means that the page is complete, and that more records may follow.
 	YieldPage Step = "yield the page"
 	// YieldLast means that the page is complete and ends the read.
 	YieldLast Step = "yield the last page"
 	// ReadArchive means that records beyond the cursor are archived, and may have been trimmed from
-	// Redis. Discard the page, and read from the archive up to [Proof.Bound].
+	// Redis. Discard the page, and read from the archive up to the published watermark.
 	ReadArchive Step = "read the archive"
 	// End means that the whole window has been read.
 	End Step = "end"
 )
-
-// Proof is an upper bound on how far Redis may have been trimmed when a page was read. It must be
-// read after the page. The bound holds because the archiver publishes its watermark before it
-// trims.
-type Proof struct {
-	// Published is the watermark published in Redis, or the zero ID if none is.
-	Published evtid.ID
-	// Watermark is the archive's own watermark, or the result of [Live.Removed] for a reader
-	// without an archive.
-	Watermark evtid.ID
-	// Asked reports whether Watermark was read, because the zero ID is a valid result.
-	Asked bool
-}
-
-// Bound returns the newest ID that may have been trimmed. If ok is false, the caller must ask the
-// archive.
-func (p Proof) Bound() (bound evtid.ID, ok bool) {
-	if !p.Published.IsZero() {
-		return p.Published, true
-	}
-	return p.Watermark, p.Asked
-}
 
 // PageFacts is the state of a forward read after it has fetched a page from Redis.
 type PageFacts struct {
@@ -53,19 +28,16 @@ type PageFacts struct {
 	Full bool
 	// Last is the ID of the page's last record, zero if the page is empty.
 	Last evtid.ID
-	// Proof was read after the page.
-	Proof Proof
+	// Published is the published watermark, read after the page.
+	Published evtid.ID
 }
 
 // DecidePage decides whether a page of a forward read is complete. The page is complete if the
 // watermark is at or below the cursor, because no trim passes the published watermark. This holds
 // even for an empty page.
 func DecidePage(f PageFacts) Step {
-	bound, ok := f.Proof.Bound()
 	switch {
-	case !ok:
-		return AskWatermark
-	case f.Cursor.Less(bound):
+	case f.Cursor.Less(f.Published):
 		return ReadArchive
 	case !f.Full || !f.Last.Less(f.To):
 		return YieldLast
@@ -80,20 +52,14 @@ type BelowFacts struct {
 	After evtid.ID
 	// High is the ID above which everything was yielded.
 	High evtid.ID
-	// Proof was read after the last page from Redis.
-	Proof Proof
+	// Published is the published watermark, read after the last page from Redis.
+	Published evtid.ID
 }
 
 // DecideBelow decides whether a backward read continues in the archive. A short page from Redis
 // does not prove that the read is finished, because older records may have been trimmed.
 func DecideBelow(f BelowFacts) Step {
-	bound, ok := f.Proof.Bound()
-	switch {
-	case !f.After.Less(f.High):
-		return End
-	case !ok:
-		return AskWatermark
-	case f.After.Less(bound):
+	if f.After.Less(f.High) && f.After.Less(f.Published) {
 		return ReadArchive
 	}
 	return End
@@ -109,24 +75,25 @@ type redisOnlyFacts struct {
 	// cursorFound is true if the record at the cursor was still in Redis. Trims remove the oldest
 	// records first, so no later record can have been trimmed.
 	cursorFound bool
-	// proof was read after the page.
-	proof Proof
+	// published is the published watermark, and removed is the result of [Live.Removed]. Both were read
+	// after the page.
+	published, removed evtid.ID
 }
 
 // needsRemoved reports whether a trim may have passed the cursor, in which case gapBefore needs the
 // result of [Live.Removed]. If the stream was never archived, a read from the zero ID starts at the
 // oldest remaining record, which is not a gap.
 func needsRemoved(f redisOnlyFacts) bool {
-	if f.proof.Published.IsZero() {
+	if f.published.IsZero() {
 		return !f.cursorFound && !f.cursor.IsZero()
 	}
-	return !f.cursorFound && f.cursor.Less(f.proof.Published)
+	return !f.cursorFound && f.cursor.Less(f.published)
 }
 
 // gapBefore reports whether records between the cursor and the page may have been
 // trimmed. These are the records above the cursor up to and including to.
 func gapBefore(f redisOnlyFacts) (to evtid.ID, isGap bool) {
-	to = evtid.Earlier(f.proof.Watermark, f.to)
+	to = evtid.Earlier(f.removed, f.to)
 	if !f.first.IsZero() {
 		to = evtid.Earlier(to, f.first.Prev())
 	}

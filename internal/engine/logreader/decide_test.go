@@ -20,41 +20,32 @@ func at(n uint64) evtid.ID {
 }
 
 func TestDecidePage(t *testing.T) {
-	published := func(n uint64) Proof { return Proof{Published: at(n)} }
-	asked := func(n uint64) Proof { return Proof{Watermark: at(n), Asked: true} }
 	tests := map[string]struct {
 		cursor, to     uint64
 		records, asked int
 		last           uint64
-		proof          Proof
+		published      uint64
 		want           Step
 	}{
-		"full page above the watermark":           {5, 9, 2, 2, 7, published(5), YieldPage},
-		"full page far above the watermark":       {5, 9, 2, 2, 7, published(1), YieldPage},
-		"full page that reaches the end":          {5, 7, 2, 2, 7, published(5), YieldLast},
-		"short page above the watermark":          {5, 9, 1, 2, 6, published(5), YieldLast},
-		"empty page above the watermark":          {5, 9, 0, 2, 0, published(5), YieldLast},
-		"full page, watermark above the cursor":   {5, 9, 2, 2, 7, published(6), ReadArchive},
-		"watermark inside the page":               {5, 9, 3, 3, 8, published(7), ReadArchive},
-		"watermark at the end of the window":      {5, 9, 2, 2, 7, published(9), ReadArchive},
-		"watermark beyond the window":             {5, 9, 2, 2, 7, published(12), ReadArchive},
-		"short page, watermark above the cursor":  {5, 9, 1, 2, 9, published(6), ReadArchive},
-		"empty page, watermark above the cursor":  {5, 9, 0, 2, 0, published(6), ReadArchive},
-		"no watermark":                            {5, 9, 2, 2, 7, Proof{}, AskWatermark},
-		"no watermark, empty page":                {5, 9, 0, 2, 0, Proof{}, AskWatermark},
-		"no watermark, from the first record":     {0, 9, 2, 2, 2, Proof{}, AskWatermark},
-		"no watermark, nothing archived":          {0, 9, 2, 2, 2, asked(0), YieldPage},
-		"no watermark, nothing archived, short":   {0, 9, 1, 2, 2, asked(0), YieldLast},
-		"no watermark, archived above the cursor": {5, 9, 2, 2, 7, asked(6), ReadArchive},
-		"no watermark, archived up to the cursor": {5, 9, 2, 2, 7, asked(5), YieldPage},
-		"from the first record, watermark":        {0, 9, 2, 2, 2, published(1), ReadArchive},
-		"the watermark counts, not the old reply": {5, 9, 2, 2, 7, Proof{Published: at(6), Watermark: at(5), Asked: true}, ReadArchive},
-		"one record asked for, one given":         {5, 9, 1, 1, 6, published(5), YieldPage},
-		"one record asked for, the last of all":   {5, 6, 1, 1, 6, published(5), YieldLast},
+		"full page above the watermark":          {5, 9, 2, 2, 7, 5, YieldPage},
+		"full page far above the watermark":      {5, 9, 2, 2, 7, 1, YieldPage},
+		"full page that reaches the end":         {5, 7, 2, 2, 7, 5, YieldLast},
+		"short page above the watermark":         {5, 9, 1, 2, 6, 5, YieldLast},
+		"empty page above the watermark":         {5, 9, 0, 2, 0, 5, YieldLast},
+		"full page, watermark above the cursor":  {5, 9, 2, 2, 7, 6, ReadArchive},
+		"watermark inside the page":              {5, 9, 3, 3, 8, 7, ReadArchive},
+		"watermark at the end of the window":     {5, 9, 2, 2, 7, 9, ReadArchive},
+		"watermark beyond the window":            {5, 9, 2, 2, 7, 12, ReadArchive},
+		"short page, watermark above the cursor": {5, 9, 1, 2, 9, 6, ReadArchive},
+		"empty page, watermark above the cursor": {5, 9, 0, 2, 0, 6, ReadArchive},
+		"nothing archived":                       {0, 9, 2, 2, 2, 0, YieldPage},
+		"from the first record, watermark":       {0, 9, 2, 2, 2, 1, ReadArchive},
+		"one record asked for, one given":        {5, 9, 1, 1, 6, 5, YieldPage},
+		"one record asked for, the last of all":  {5, 6, 1, 1, 6, 5, YieldLast},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			facts := PageFacts{Cursor: at(tt.cursor), To: at(tt.to), Full: tt.records >= tt.asked, Last: at(tt.last), Proof: tt.proof}
+			facts := PageFacts{Cursor: at(tt.cursor), To: at(tt.to), Full: tt.records >= tt.asked, Last: at(tt.last), Published: at(tt.published)}
 			if got := DecidePage(facts); got != tt.want {
 				t.Errorf("DecidePage(%+v) = %s, want %s", facts, got, tt.want)
 			}
@@ -65,21 +56,18 @@ func TestDecidePage(t *testing.T) {
 func TestDecideBelow(t *testing.T) {
 	tests := map[string]struct {
 		after, high uint64
-		proof       Proof
+		published   uint64
 		want        Step
 	}{
-		"nothing left of the window":              {5, 5, Proof{Published: at(9)}, End},
-		"no watermark":                            {5, 7, Proof{}, AskWatermark},
-		"nothing archived":                        {5, 7, Proof{Asked: true}, End},
-		"archived below the window":               {5, 7, Proof{Published: at(5)}, End},
-		"archived inside the window":              {5, 7, Proof{Published: at(6)}, ReadArchive},
-		"archived above the window":               {5, 7, Proof{Published: at(9)}, ReadArchive},
-		"no watermark, archived below the window": {5, 7, Proof{Watermark: at(5), Asked: true}, End},
-		"no watermark, archived":                  {0, 7, Proof{Watermark: at(1), Asked: true}, ReadArchive},
+		"nothing left of the window": {5, 5, 9, End},
+		"nothing archived":           {5, 7, 0, End},
+		"archived below the window":  {5, 7, 5, End},
+		"archived inside the window": {5, 7, 6, ReadArchive},
+		"archived above the window":  {5, 7, 9, ReadArchive},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			facts := BelowFacts{After: at(tt.after), High: at(tt.high), Proof: tt.proof}
+			facts := BelowFacts{After: at(tt.after), High: at(tt.high), Published: at(tt.published)}
 			if got := DecideBelow(facts); got != tt.want {
 				t.Errorf("DecideBelow(%+v) = %s, want %s", facts, got, tt.want)
 			}
@@ -95,7 +83,7 @@ func TestNeedsRemoved(t *testing.T) {
 		"the record at the cursor is gone":  {redisOnlyFacts{cursor: at(2)}, true},
 		"the record at the cursor is there": {redisOnlyFacts{cursor: at(2), cursorFound: true}, false},
 		"from the beginning":                {redisOnlyFacts{}, false},
-		"a watermark is published":          {redisOnlyFacts{cursor: at(2), proof: Proof{Published: at(1)}}, false},
+		"a watermark is published":          {redisOnlyFacts{cursor: at(2), published: at(1)}, false},
 	} {
 		if got := needsRemoved(tt.facts); got != tt.want {
 			t.Errorf("%s: %t", name, got)
@@ -104,23 +92,22 @@ func TestNeedsRemoved(t *testing.T) {
 }
 
 func TestGapBefore(t *testing.T) {
-	removed := func(n uint64) Proof { return Proof{Watermark: at(n), Asked: true} }
 	tests := map[string]struct {
 		facts redisOnlyFacts
 		to    evtid.ID
 		gone  bool
 	}{
 		"nothing is known to have left":                      {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5)}, evtid.ID{}, false},
-		"removed up to the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(2)}, evtid.ID{}, false},
-		"removed above the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(4)}, at(4), true},
-		"page begins below the bound":                        {redisOnlyFacts{cursor: at(2), to: at(9), first: at(3), proof: removed(7)}, at(3).Prev(), true},
-		"page begins at the next id":                         {redisOnlyFacts{cursor: at(3).Prev(), to: at(9), first: at(3), proof: removed(7)}, evtid.ID{}, false},
-		"page is empty":                                      {redisOnlyFacts{cursor: at(2), to: at(9), proof: removed(4)}, at(4), true},
-		"removed beyond the window":                          {redisOnlyFacts{cursor: at(2), to: at(9), proof: removed(12)}, at(9), true},
+		"removed up to the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), removed: at(2)}, evtid.ID{}, false},
+		"removed above the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), removed: at(4)}, at(4), true},
+		"page begins below the bound":                        {redisOnlyFacts{cursor: at(2), to: at(9), first: at(3), removed: at(7)}, at(3).Prev(), true},
+		"page begins at the next id":                         {redisOnlyFacts{cursor: at(3).Prev(), to: at(9), first: at(3), removed: at(7)}, evtid.ID{}, false},
+		"page is empty":                                      {redisOnlyFacts{cursor: at(2), to: at(9), removed: at(4)}, at(4), true},
+		"removed beyond the window":                          {redisOnlyFacts{cursor: at(2), to: at(9), removed: at(12)}, at(9), true},
 		"the record at the cursor is there":                  {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), cursorFound: true}, evtid.ID{}, false},
-		"the record at the cursor is there, watermark above": {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), cursorFound: true, proof: Proof{Published: at(8)}}, evtid.ID{}, false},
+		"the record at the cursor is there, watermark above": {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), cursorFound: true, published: at(8)}, evtid.ID{}, false},
 		"from the beginning":                                 {redisOnlyFacts{to: at(9), first: at(5)}, evtid.ID{}, false},
-		"from the beginning, archived elsewhere":             {redisOnlyFacts{to: at(9), first: at(5), proof: Proof{Published: at(8), Watermark: at(4), Asked: true}}, at(4), true},
+		"from the beginning, archived elsewhere":             {redisOnlyFacts{to: at(9), first: at(5), published: at(8), removed: at(4)}, at(4), true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

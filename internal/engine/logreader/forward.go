@@ -5,6 +5,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // forward reads oldest first: from the archive up to the known watermark, and then from Redis. Each
@@ -12,19 +13,18 @@ import (
 // may have removed records from the page, so the read discards the page and returns to the archive.
 // Every discarded page is thus followed by progress.
 func (m *merge) forward() error {
-	cursor, last := m.after, false
-	for cursor.Less(m.to) && m.remaining > 0 && !last {
-		err := m.checkContext(cursor)
+	for !m.isDone() {
+		err := m.checkContext()
 		if err != nil {
 			return err
 		}
 		switch {
 		case m.arch == nil:
-			cursor, last, err = m.forwardRedisOnly(cursor)
-		case cursor.Less(m.knownWatermark):
-			cursor, err = m.forwardArchive(cursor)
+			err = m.forwardRedisOnly()
+		case m.after.Less(m.knownWatermark):
+			err = m.forwardArchive()
 		default:
-			cursor, last, err = m.forwardPage(cursor)
+			err = m.forwardPage()
 		}
 		if err != nil {
 			return err
@@ -33,43 +33,32 @@ func (m *merge) forward() error {
 	return nil
 }
 
-// forwardArchive yields the window's archived records above cursor, and returns the new cursor.
-func (m *merge) forwardArchive(cursor evtid.ID) (evtid.ID, error) {
-	newest, err := m.emitArchive(archive.Range{After: cursor, To: m.to, AtLeast: evtid.Earlier(m.knownWatermark, m.to)})
-	return evtid.Later(newest, m.knownWatermark), err
+// forwardArchive yields the window's archived records.
+func (m *merge) forwardArchive() error {
+	newest, err := m.emitArchive(archive.Range{After: m.after, To: m.to, AtLeast: evtid.Earlier(m.knownWatermark, m.to)})
+	m.after = evtid.Later(newest, m.knownWatermark)
+	return err
 }
 
 // forwardPage reads one page from Redis and yields it if it is complete. Otherwise it raises the
 // known watermark, so that the next step reads the archive.
-func (m *merge) forwardPage(cursor evtid.ID) (next evtid.ID, last bool, err error) {
-	asked := m.nextPageSize()
-	page, published, err := m.pageAfter(cursor, m.to, asked, true)
+func (m *merge) forwardPage() error {
+	q := m.nextPage()
+	q.SkipArchived = true
+	page, state, err := m.page(q)
 	if err != nil {
-		return cursor, false, m.wrap(cursor, err)
+		return err
 	}
-	if err := m.learnAfterRestart(); err != nil {
-		return cursor, false, err
+	switch DecidePage(PageFacts{Cursor: m.after, To: m.to, Full: wire.PageFull(page, q.Limit), Last: lastID(page), Published: state.Published}) {
+	case ReadArchive:
+		m.raiseWatermark(state.Published)
+		return nil
+	case YieldLast:
+		m.after = m.to
+	default:
+		m.after = lastID(page)
 	}
-	if cursor.Less(m.knownWatermark) {
-		return cursor, false, nil
-	}
-	facts := PageFacts{Cursor: cursor, To: m.to, Full: wire.PageFull(page, asked), Last: lastID(page), Proof: Proof{Published: published}}
-	step := DecidePage(facts)
-	if step == AskWatermark {
-		if err := m.completeProof(&facts.Proof); err != nil {
-			return cursor, false, err
-		}
-		step = DecidePage(facts)
-	}
-	if step == ReadArchive {
-		bound, _ := facts.Proof.Bound()
-		m.raiseWatermark(bound)
-		return cursor, false, nil
-	}
-	if err := m.emitPage(page); err != nil {
-		return cursor, false, err
-	}
-	return evtid.Later(cursor, facts.Last), step == YieldLast, nil
+	return m.emitPage(page)
 }
 
 func lastID(page []evtlog.Record) evtid.ID {
@@ -86,66 +75,57 @@ const (
 
 // forwardRedisOnly yields one page for a reader without an archive. It also requests the record at
 // the cursor, whose presence proves that no trim has passed the cursor.
-func (m *merge) forwardRedisOnly(cursor evtid.ID) (next evtid.ID, last bool, err error) {
-	after := cursor
-	asked := m.nextPageSize()
-	if !cursor.IsZero() {
-		after = cursor.Prev()
-		asked++
+func (m *merge) forwardRedisOnly() error {
+	q := m.nextPage()
+	if !m.after.IsZero() {
+		q.After = m.after.Prev()
+		q.Limit++
 	}
-	page, published, err := m.pageAfter(after, m.to, asked, false)
+	page, state, err := m.page(q)
 	if err != nil {
-		return cursor, false, m.wrap(cursor, err)
+		return err
 	}
-	if err := m.checkHole(cursor, published); err != nil {
-		return cursor, false, err
+	next := m.to
+	if wire.PageFull(page, q.Limit) {
+		next = lastID(page)
 	}
-	last = !wire.PageFull(page, asked)
-	facts := redisOnlyFacts{cursor: cursor, to: m.to, proof: Proof{Published: published}}
-	if len(page) > 0 && page[0].ID == cursor {
-		facts.cursorFound = true
+	cursorFound := len(page) > 0 && page[0].ID == m.after
+	if cursorFound {
 		page = page[1:]
 	}
-	if err := m.checkGap(facts, page); err != nil {
-		return cursor, false, err
+	if err := m.checkGap(state, page, cursorFound); err != nil {
+		return err
 	}
-	if err := m.emitPage(page); err != nil {
-		return cursor, false, err
-	}
-	return evtid.Later(cursor, lastID(page)), last, nil
+	m.after = next
+	return m.emitPage(page)
 }
 
-// checkHole returns an error if Redis has lost archived records above the cursor, and kept older ones.
-func (m *merge) checkHole(cursor, published evtid.ID) error {
-	if !cursor.Less(published) {
-		return nil
+// checkGap returns an error if records between the beginning of the window and the page may have
+// left Redis.
+func (m *merge) checkGap(state redislog.State, page []evtlog.Record, cursorFound bool) (err error) {
+	if m.after.Less(state.ArchiveOnly()) {
+		return m.unreachableThrough(evtid.Earlier(state.ArchiveOnly(), m.to))
 	}
-	hole, err := m.live.Hole(m.ctx)
-	if err != nil {
-		return m.wrap(cursor, err)
-	}
-	if !cursor.Less(hole) {
-		return nil
-	}
-	return &evtlog.UnreachableError{Stream: m.stream, After: cursor, To: evtid.Earlier(hole, m.to), Reason: reasonElsewhere}
-}
-
-// checkGap returns an error if records between the cursor and the page may have left Redis.
-func (m *merge) checkGap(f redisOnlyFacts, page []evtlog.Record) error {
+	f := redisOnlyFacts{cursor: m.after, to: m.to, cursorFound: cursorFound, published: state.Published}
 	if len(page) > 0 {
 		f.first = page[0].ID
 	}
 	if needsRemoved(f) {
-		if err := m.completeProof(&f.proof); err != nil {
-			return err
+		f.removed, err = m.live.Removed(m.ctx)
+		if err != nil {
+			return m.wrap(err)
 		}
 	}
 	to, isGap := gapBefore(f)
-	if !isGap {
+	switch {
+	case !isGap:
 		return nil
+	case state.Published.IsZero():
+		return &evtlog.GapError{Stream: m.stream, After: m.after, To: to, Reason: reasonTrimmed}
 	}
-	if !f.proof.Published.IsZero() {
-		return &evtlog.UnreachableError{Stream: m.stream, After: f.cursor, To: to, Reason: reasonElsewhere}
-	}
-	return &evtlog.GapError{Stream: m.stream, After: f.cursor, To: to, Reason: reasonTrimmed}
+	return m.unreachableThrough(to)
+}
+
+func (m *merge) unreachableThrough(to evtid.ID) error {
+	return &evtlog.UnreachableError{Stream: m.stream, After: m.after, To: to, Reason: reasonElsewhere}
 }

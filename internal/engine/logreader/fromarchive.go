@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -147,14 +148,13 @@ func (r *archiveRead) fallBackToRedis(failure error) (done bool, err error) {
 		return false, nil
 	}
 	for end := r.rest.AtLeast; r.remaining > 0 && r.rest.After.Less(end); {
-		asked := r.nextPageSize()
-		restarts := r.live.Restarts()
-		page, published, err := r.pageAfter(r.rest.After, end, asked, false)
+		q := r.nextPage()
+		q.After, q.To = r.rest.After, end
+		page, state, err := r.page(q)
 		if err != nil {
 			return false, nil // the caller reports the archive's error
 		}
-		// A server that holds this watermark once had all earlier records, or has recorded their loss.
-		isComplete := !published.Less(end) && r.nothingRemovedAbove(r.rest.After) && r.live.Restarts() == restarts
+		isComplete := !state.Published.Less(end) && !q.After.Less(state.ArchiveOnly()) && r.nothingRemovedAbove(q.After)
 		if !isComplete {
 			return false, nil
 		}
@@ -162,7 +162,7 @@ func (r *archiveRead) fallBackToRedis(failure error) (done bool, err error) {
 			return false, err
 		}
 		r.newest = evtid.Later(r.newest, lastID(page))
-		if !wire.PageFull(page, asked) {
+		if !wire.PageFull(page, q.Limit) {
 			break
 		}
 		r.rest.After = r.newest
@@ -184,6 +184,6 @@ func (r *archiveRead) nothingRemovedAbove(id evtid.ID) bool {
 	}
 	// Another client may have trimmed further than evtlog knows. An older record that still exists
 	// rules that out, because trims remove the oldest records first.
-	older, err := r.live.PageBefore(r.ctx, evtid.ID{}, id, 1)
+	older, _, err := r.page(redislog.PageQuery{Window: evtlog.Window{To: id, Limit: 1}})
 	return err == nil && len(older) > 0
 }

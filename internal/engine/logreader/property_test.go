@@ -190,14 +190,14 @@ func TestRandomReadsMatchTheModel(t *testing.T) {
 	reads := 0
 	rapid.Check(t, func(t *rapid.T) {
 		h := newHistory(t)
-		r := logreader.New(feed, &h.live, h)
+		r := logreader.New(feed, &h.live, &h.live, h)
 		r.SetPageSize(rapid.IntRange(1, 4).Draw(t, "page size"))
 		for range windows {
 			h.budget = rapid.IntRange(0, 12).Draw(t, "budget")
 			h.actOnce("append")
 			h.act()
 			if rapid.IntRange(0, 9).Draw(t, "fresh reader") == 0 {
-				r = logreader.New(feed, &h.live, h)
+				r = logreader.New(feed, &h.live, &h.live, h)
 				r.SetPageSize(rapid.IntRange(1, 4).Draw(t, "page size"))
 			}
 			h.readOnce(r, h.window())

@@ -5,9 +5,14 @@
 // archived record, in Redis before it trims, and never trims past it. The reader fetches that
 // watermark after each page, and reads from the archive whenever a trim could have affected the
 // page. A read therefore neither skips nor repeats a record.
+//
+// Redis can also lose data. The watermark therefore comes with the stream's epoch (see package
+// recovery), and a page counts only if that epoch was already known before the page was read.
+// Otherwise the reader waits for recovery, and reads the page again.
 package logreader
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +25,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 var _ evtlog.Reader = (*Reader)(nil)
@@ -35,31 +41,28 @@ const pageSize = 1000
 // while records are being appended.
 //
 // If the archive fails, a forward read continues from Redis as long as Redis still contains the
-// records. However, only the archive can tell whether Redis has lost data. The archive is therefore
-// required for the first read, for the first read after Redis restarts, and while no watermark is
-// published.
+// records. However, recovery needs the archive, so reads fail if Redis restarts during the outage.
 //
 // After replacing the archive with an older copy, create a new Reader.
 type Reader struct {
-	stream evtlog.StreamName
-	live   Live
-	arch   archive.Archive
+	stream   evtlog.StreamName
+	live     Live
+	recovery Recovery
+	arch     archive.Archive
 	// cachedWatermark is the highest watermark that any read has seen.
 	cachedWatermark monotonicID
 	pageSize        int
-	// restarts is the value of [Live.Restarts] when the archive was last asked for its watermark,
-	// and watermarkAtRestart is the answer. Redis has lost no archived record above that watermark.
-	restarts           atomic.Int64
-	watermarkAtRestart monotonicID
+	// known is the state that recovery returned last.
+	known atomic.Pointer[redislog.State]
 }
 
-// New returns a reader of stream. live must not be nil.
+// New returns a reader of stream.
 //
 // If arch is nil, the reader uses only Redis. A read that needs trimmed records then ends with an
 // [*evtlog.UnreachableError] if another process archived them, or with an [*evtlog.GapError] if
 // they no longer exist.
-func New(stream evtlog.StreamName, live Live, arch archive.Archive) *Reader {
-	return &Reader{stream: stream, live: live, arch: arch, pageSize: pageSize}
+func New(stream evtlog.StreamName, live Live, recovery Recovery, arch archive.Archive) *Reader {
+	return &Reader{stream: stream, live: live, recovery: recovery, arch: arch, pageSize: pageSize}
 }
 
 // Read implements [evtlog.Reader]. If w.To is zero, the read ends at the record that is newest when
@@ -76,74 +79,45 @@ func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 // ReadKey is Read for the records of one key, or for all records if key is "".
 func (r *Reader) ReadKey(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		if err := r.read(ctx, key, w, yield); err != nil && !errors.Is(err, errLoopExited) {
-			yield(evtlog.Record{}, err)
-		}
+		m := merge{Reader: r, ctx: ctx, key: key, yield: yield}
+		m.run(w)
 	}
 }
 
-// errLoopExited means that the caller broke out of the loop, so nothing may be yielded.
-var errLoopExited = errors.New("the range loop has ended")
-
-func (r *Reader) read(ctx context.Context, key string, w evtlog.Window, yield func(evtlog.Record, error) bool) error {
-	if err := w.Check(); err != nil {
-		return err
+// ReadVisible is ReadKey for the records that users may see. If the stream's stored settings say
+// Commit, the read ends at [Reader.VisibleEnd].
+func (r *Reader) ReadVisible(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) {
+		m := merge{Reader: r, ctx: ctx, key: key, yield: yield, forUser: true}
+		m.run(w)
 	}
-	to, err := r.resolveEnd(ctx, w.To)
+}
+
+// End returns the ID of the newest record that was ever appended, and the stream's state.
+func (r *Reader) End(ctx context.Context) (evtid.ID, redislog.State, error) {
+	last, state, err := inOneEpoch(ctx, r, func() (evtid.ID, redislog.State, error) { return r.live.End(ctx) })
 	if err != nil {
-		return err
+		return evtid.ID{}, state, fmt.Errorf("cannot read the newest ID of %s: %w", r.stream, err)
 	}
-	if !w.After.Less(to) {
-		return nil
-	}
-	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: key, remaining: w.Limit, yield: yield, knownWatermark: r.cachedWatermark.load()}
-	if m.remaining == 0 {
-		m.remaining = math.MaxInt
-	}
-	if w.Reverse {
-		return m.backward()
-	}
-	return m.forward()
+	return evtid.Later(last, evtid.Later(state.Published, r.cachedWatermark.load())), state, nil
 }
 
-// resolveEnd returns the inclusive end of the window.
-func (r *Reader) resolveEnd(ctx context.Context, to evtid.ID) (evtid.ID, error) {
-	if !to.IsZero() {
-		return to, nil
+// VisibleEnd is End for the records that users may see. With Commit, it returns the archive's
+// watermark, or the published watermark if the reader has no archive.
+func (r *Reader) VisibleEnd(ctx context.Context) (evtid.ID, redislog.State, error) {
+	end, state, err := r.End(ctx)
+	switch {
+	case err != nil:
+		return end, state, err
+	case !state.Settings.Commit:
+		return end, state, nil
+	case r.arch == nil:
+		return state.Published, state, nil
 	}
-	return r.End(ctx)
-}
-
-// WholeAbove returns the ID above which the live stream has lost no archived record at a restart.
-// It asks the archive once after each restart of Redis, and otherwise sends no request.
-func (r *Reader) WholeAbove(ctx context.Context) (evtid.ID, error) {
-	_, err := r.askAfterRestart(ctx)
-	return r.watermarkAtRestart.load(), err
-}
-
-// End returns the ID of the newest record that was ever appended. If the stream does not exist in
-// Redis, or Redis has restarted, End also asks the archive, which may contain newer records.
-func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
-	last, err := r.live.Last(ctx)
-	if err != nil {
-		return evtid.ID{}, fmt.Errorf("cannot read the newest ID of %s: %w", r.stream, err)
-	}
-	asked, err := r.askAfterRestart(ctx)
-	if r.arch != nil && last.IsZero() && !asked {
-		_, err = r.Watermark(ctx)
-	}
-	return evtid.Later(last, r.cachedWatermark.load()), err
-}
-
-// CatchUp makes sure that later reads find the record with the given ID if it is archived. The
-// published watermark can briefly be too low if Redis lost its data while a batch was being
-// archived. The reader must have an archive.
-func (r *Reader) CatchUp(ctx context.Context, id evtid.ID) error {
-	if !r.cachedWatermark.load().Less(id) {
-		return nil
-	}
-	_, err := r.Watermark(ctx)
-	return err
+	// The published watermark counts too, so that a read from an outdated copy of the archive fails
+	// instead of ending early.
+	w, err := r.Watermark(ctx)
+	return evtid.Later(w, state.Published), state, err
 }
 
 // Watermark fetches and caches the archive's watermark, so that later reads up to that ID use the
@@ -162,15 +136,72 @@ type merge struct {
 	*Reader
 	ctx   context.Context
 	yield func(evtlog.Record, error) bool
-	// The window contains the IDs in (after, to], and remaining is how many more records may be
+	// The IDs in (after, to] have not been read yet, and remaining is how many more records may be
 	// yielded.
 	after, to      evtid.ID
 	remaining      int
+	reverse        bool
 	key            string
 	knownWatermark evtid.ID
+	// forUser is true if Commit applies to the read, and endsAtWatermark once it has been applied.
+	forUser, endsAtWatermark bool
 }
 
-// emit yields a record without its reserved fields. It returns errBroken if the caller broke out of the loop.
+var (
+	// errLoopExited means that the caller broke out of the loop, so nothing may be yielded.
+	errLoopExited = errors.New("the range loop has ended")
+	// errFoundCommit means that the read has only now learned that it must end at the watermark.
+	errFoundCommit = errors.New("the stream has Commit durability")
+)
+
+func (m *merge) run(w evtlog.Window) {
+	if err := w.Check(); err != nil {
+		m.yield(evtlog.Record{}, err)
+		return
+	}
+	m.after, m.to, m.reverse = w.After, w.To, w.Reverse
+	m.remaining = cmp.Or(w.Limit, math.MaxInt)
+	err := m.readRest()
+	for errors.Is(err, errFoundCommit) {
+		err = m.readRest()
+	}
+	if err != nil && !errors.Is(err, errLoopExited) {
+		m.yield(evtlog.Record{}, err)
+	}
+}
+
+func (m *merge) readRest() error {
+	if m.to.IsZero() || m.hidesUnarchived(m.KnownState()) {
+		if err := m.pinEnd(); err != nil {
+			return err
+		}
+	}
+	m.knownWatermark = m.cachedWatermark.load()
+	if m.reverse {
+		return m.backward()
+	}
+	return m.forward()
+}
+
+func (m *merge) hidesUnarchived(s redislog.State) bool {
+	return m.forUser && s.Ready() && s.Settings.Commit
+}
+
+// pinEnd ends the window at the current end of the log, unless the window ends earlier.
+func (m *merge) pinEnd() error {
+	findEnd := m.End
+	if m.forUser {
+		findEnd = m.VisibleEnd
+	}
+	end, state, err := findEnd(m.ctx)
+	m.to = evtid.Earlier(cmp.Or(m.to, end), end)
+	m.endsAtWatermark = m.hidesUnarchived(state)
+	return err
+}
+
+func (m *merge) isDone() bool { return m.remaining == 0 || !m.after.Less(m.to) }
+
+// emit yields a record without its reserved fields. It returns errLoopExited if the caller broke out of the loop.
 func (m *merge) emit(rec evtlog.Record) error {
 	rec.Fields = wire.HideReserved(rec.Fields)
 	if !m.yield(rec, nil) {
@@ -186,6 +217,9 @@ func (m *merge) emitPage(page []evtlog.Record) error {
 		if m.remaining == 0 {
 			return nil
 		}
+		if m.endsAtWatermark && TooLargeToArchive(page[i]) {
+			continue
+		}
 		if err := m.emit(page[i]); err != nil {
 			return err
 		}
@@ -193,53 +227,18 @@ func (m *merge) emitPage(page []evtlog.Record) error {
 	return nil
 }
 
+// TooLargeToArchive reports whether the watermark passes a record in Redis without archiving it. Only
+// another Redis client can write such a record.
+func TooLargeToArchive(r evtlog.Record) bool { return evtlog.CheckSize(r.Fields) != nil }
+
 // raiseWatermark records that the archive has reached the given watermark.
 func (m *merge) raiseWatermark(w evtid.ID) {
 	m.knownWatermark = evtid.Later(m.knownWatermark, w)
 	m.Reader.cachedWatermark.raise(w)
 }
 
-// askAfterRestart asks the archive for its watermark once after each restart or failover of Redis,
-// which may then lack records and the published watermark.
-func (r *Reader) askAfterRestart(ctx context.Context) (asked bool, err error) {
-	n := r.live.Restarts()
-	if r.arch == nil || n == r.restarts.Load() {
-		return false, nil
-	}
-	w, err := r.Watermark(ctx)
-	if err == nil {
-		r.watermarkAtRestart.raise(w)
-		r.restarts.Store(n)
-	}
-	return true, err
-}
-
-// learnAfterRestart learns how far the archive reached after the last restart of Redis. Another read may
-// have asked since this one began.
-func (m *merge) learnAfterRestart() error {
-	_, err := m.askAfterRestart(m.ctx)
-	m.raiseWatermark(m.watermarkAtRestart.load())
-	return err
-}
-
-// completeProof sets p.Watermark from the archive, or from [Live.Removed] if there is no archive.
-func (m *merge) completeProof(p *Proof) (err error) {
-	p.Asked = true
-	if m.arch != nil {
-		p.Watermark, err = m.Watermark(m.ctx)
-		return err
-	}
-	p.Watermark, err = m.live.Removed(m.ctx)
-	if err != nil {
-		return m.wrap(m.after, err)
-	}
-	return nil
-}
-
-func (m *merge) nextPageSize() int { return min(m.pageSize, m.remaining) }
-
 // checkContext returns an error with the context's cause if the context has ended.
-func (m *merge) checkContext(at evtid.ID) error {
+func (m *merge) checkContext() error {
 	err := m.ctx.Err()
 	if err == nil {
 		return nil
@@ -247,10 +246,14 @@ func (m *merge) checkContext(at evtid.ID) error {
 	if cause := context.Cause(m.ctx); !errors.Is(err, cause) {
 		err = fmt.Errorf("%w: %w", err, cause)
 	}
-	return m.wrap(at, err)
+	return m.wrap(err)
 }
 
-func (m *merge) wrap(at evtid.ID, err error) error {
+func (m *merge) wrap(err error) error {
+	at := m.after
+	if m.reverse {
+		at = m.to
+	}
 	return fmt.Errorf("cannot read %s%s: %w", m.stream, atPosition(at), err)
 }
 
@@ -278,59 +281,4 @@ func (h *monotonicID) raise(id evtid.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.id = evtid.Later(h.id, id)
-}
-
-// Live is the part of the log that is in Redis. Package redislog implements it, and all methods are
-// safe for concurrent use. Pages omit entries whose Redis ID is not a valid record ID.
-type Live interface {
-	// Last returns the stream's last-generated-id, the zero ID when the stream
-	// does not exist. It is never below an appended record, trimmed or not.
-	Last(ctx context.Context) (evtid.ID, error)
-
-	// Restarts returns a number that changes with each restart or failover of the server, after
-	// which records and the published watermark may be missing.
-	Restarts() int64
-
-	// Removed returns an ID above which no record has left the stream, the zero ID
-	// if none ever has. It may be higher than the newest record that was removed.
-	Removed(ctx context.Context) (evtid.ID, error)
-
-	// Hole returns the newest archived record that the stream has lost while it kept older ones,
-	// or the zero ID. Below it, a record that is there proves nothing about the next one.
-	Hole(ctx context.Context) (evtid.ID, error)
-
-	// WholeAbove is Hole for a reader with the archive. It may be higher, and covers a page that
-	// was read before the call. known is false if no watermark is published.
-	WholeAbove(ctx context.Context) (id evtid.ID, known bool, err error)
-
-	// Page returns up to n records with IDs in (after, to], oldest first. published is the
-	// watermark that is published in Redis, or the zero ID, and must be read after the records. The
-	// page is the last of the range unless [wire.PageFull] is true. The caller owns the records.
-	Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, published evtid.ID, err error)
-
-	// PageBefore returns up to n records with after < id <= to, newest first. It may
-	// end early like Page.
-	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
-
-	// KeyPage is like Page or PageBefore, but returns only the records of one key. w.To and w.Limit
-	// must be set. If skipArchived is true and published is above w.After, the page may be
-	// incomplete, because the caller will read the archive anyway.
-	KeyPage(ctx context.Context, key string, w evtlog.Window, skipArchived bool) (page []evtlog.Record, published evtid.ID, err error)
-}
-
-// pageAfter is [Live.Page] for the key of the read, if it has one. skipArchived is that of [Live.KeyPage].
-func (m *merge) pageAfter(after, to evtid.ID, n int, skipArchived bool) (page []evtlog.Record, published evtid.ID, err error) {
-	if m.key == "" {
-		return m.live.Page(m.ctx, after, to, n)
-	}
-	return m.live.KeyPage(m.ctx, m.key, evtlog.Window{After: after, To: to, Limit: n}, skipArchived)
-}
-
-// pageBefore is [Live.PageBefore] for the key of the read, if it has one.
-func (m *merge) pageBefore(to evtid.ID, n int) ([]evtlog.Record, error) {
-	if m.key == "" {
-		return m.live.PageBefore(m.ctx, m.after, to, n)
-	}
-	page, _, err := m.live.KeyPage(m.ctx, m.key, evtlog.Window{After: m.after, To: to, Limit: n, Reverse: true}, false)
-	return page, err
 }

@@ -122,7 +122,7 @@ func TestBreakReleasesTheArchive(t *testing.T) {
 			w := newWorld(t, 6, 3, 3)
 			counted := &released{Archive: w.arch}
 			n := 0
-			for range logreader.New(feed, &w.live, counted).Read(t.Context(), window) {
+			for range logreader.New(feed, &w.live, &w.live, counted).Read(t.Context(), window) {
 				n++
 				if n == leave {
 					break
@@ -142,7 +142,7 @@ func TestReadWaitsForAFollowerThatIsBehind(t *testing.T) {
 		w := newWorld(t, 6, 4, 4)
 		follower := archivetest.NewFollower(w.arch)
 		follower.Apply(feed, number(2))
-		r := logreader.New(feed, &w.live, follower)
+		r := logreader.New(feed, &w.live, &w.live, follower)
 		type reply struct {
 			got string
 			err error
@@ -167,7 +167,7 @@ func TestReadWaitsForAFollowerThatIsBehind(t *testing.T) {
 	w := newWorld(t, 6, 4, 4)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
-	got, err := numbers(logreader.New(feed, &w.live, archivetest.NewFollower(w.arch)).Read(ctx, evtlog.Window{To: number(6)}))
+	got, err := numbers(logreader.New(feed, &w.live, &w.live, archivetest.NewFollower(w.arch)).Read(ctx, evtlog.Window{To: number(6)}))
 	if got != "" || !errors.Is(err, archive.ErrBehind) && !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a follower that never applies: got %q, %v", got, err)
 	}

@@ -58,7 +58,7 @@ func (w *world) archive(after, to int) {
 }
 
 func (w *world) reader(page int) *logreader.Reader {
-	r := logreader.New(feed, &w.live, w.arch)
+	r := logreader.New(feed, &w.live, &w.live, w.arch)
 	r.SetPageSize(page)
 	return r
 }
@@ -91,7 +91,7 @@ func TestReadAfterFailover(t *testing.T) {
 	for reverse, want := range map[bool]string{false: "a6 a7 a8 l9 l10", true: "l10 l9 a8 a7 a6"} {
 		for _, page := range []int{1, 2, 100} {
 			w := newWorld(t, 8, 8, 0)
-			w.live.Failover(number(7), number(5))
+			w.live.Failover(number(7), number(5), number(8))
 			w.append(9, 10)
 			r := w.reader(page)
 			for range 2 {
@@ -104,11 +104,11 @@ func TestReadAfterFailover(t *testing.T) {
 	}
 }
 
-// Two reads are under way after a failover. The first asks the archive, and the second has to
-// know the reply too.
+// Two reads are under way after a failover. One recovers the stream, and the other must not
+// accept its earlier page because of that.
 func TestTwoReadsAfterFailover(t *testing.T) {
 	w := newWorld(t, 8, 8, 0)
-	w.live.Failover(number(5), number(4))
+	w.live.Failover(number(5), number(4), number(8))
 	r := w.reader(100)
 	read := func() {
 		got, err := numbers(r.Read(t.Context(), evtlog.Window{After: number(5), To: number(9)}))
@@ -124,6 +124,41 @@ func TestTwoReadsAfterFailover(t *testing.T) {
 		return nil
 	})
 	read()
+}
+
+// Redis loses a page's records, and another read recovers the stream before the page's check runs.
+func TestPageFromAnEarlierEpochIsReadAgain(t *testing.T) {
+	for reverse, want := range map[bool]string{false: "l3 l6", true: "l6 l3"} {
+		w := newWorld(t, 5, 2, 0)
+		r := w.reader(100)
+		w.live.SetHook(during(archivetest.BeforePublished, 1, func() {
+			w.live.Failover(number(3), number(2), number(2))
+			w.append(6, 6)
+			if _, _, err := r.End(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}))
+		got, err := numbers(r.Read(t.Context(), evtlog.Window{After: number(2), To: evtid.Max, Reverse: reverse}))
+		if err != nil || got != want {
+			t.Errorf("reverse %t: got %q, %v; want %q", reverse, got, err, want)
+		}
+	}
+}
+
+func TestReadLearnsOfCommitBetweenTwoPages(t *testing.T) {
+	for want, newReader := range map[string]func(*world, int) *logreader.Reader{"l1 l2 a3 a4": (*world).reader, "l1 l2 l3": (*world).liveReader} {
+		w := newWorld(t, 2, 0, 0)
+		w.live.SetHook(during(archivetest.BeforeRange, 2, func() {
+			w.live.SetCommit()
+			w.append(3, 5)
+			w.archive(0, 4)
+			w.live.Publish(number(3))
+		}))
+		got, err := numbers(newReader(w, 2).ReadVisible(t.Context(), "", evtlog.Window{To: evtid.Max}))
+		if err != nil || got != want {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
+	}
 }
 
 func TestReadWindows(t *testing.T) {
@@ -329,7 +364,8 @@ func TestWithoutPublishedWatermarkTheArchiveIsAsked(t *testing.T) {
 func TestArchiveIsReadableAfterRedisIsEmptied(t *testing.T) {
 	w := newWorld(t, 4, 4, 0)
 	var empty archivetest.MemoryLive
-	r := logreader.New(feed, &empty, w.arch)
+	empty.Failover(number(0), number(0), number(4))
+	r := logreader.New(feed, &empty, &empty, w.arch)
 	for _, window := range []evtlog.Window{{}, {To: number(9)}, {After: number(0), To: number(4)}} {
 		if got, err := numbers(r.Read(t.Context(), window)); err != nil || got != "a1 a2 a3 a4" {
 			t.Errorf("%+v: got %q, %v", window, got, err)

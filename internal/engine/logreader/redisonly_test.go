@@ -14,7 +14,7 @@ import (
 )
 
 func (w *world) liveReader(page int) *logreader.Reader {
-	r := logreader.New(feed, &w.live, nil)
+	r := logreader.New(feed, &w.live, &w.live, nil)
 	r.SetPageSize(page)
 	return r
 }
@@ -160,7 +160,7 @@ func TestReadWithoutArchiveYieldsOrReportsEveryRecord(t *testing.T) {
 				live.TrimThrough(number(trimmed))
 			}
 		}
-		r := logreader.New(feed, &live, nil)
+		r := logreader.New(feed, &live, &live, nil)
 		for range 20 {
 			live.SetHook(nil)
 			act()

@@ -58,7 +58,7 @@ func TestANodeThatIsFarBehindIsWaitedFor(t *testing.T) {
 			<-time.After(time.Hour)
 			follower.Apply(feed, number(4))
 		}()
-		r := logreader.New(feed, &w.live, follower)
+		r := logreader.New(feed, &w.live, &w.live, follower)
 		start := time.Now()
 		got, err := numbers(r.Read(t.Context(), evtlog.Window{}))
 		if err != nil || got != "a1 a2 a3 a4 l5 l6" || time.Since(start) != time.Hour {
@@ -69,7 +69,7 @@ func TestANodeThatIsFarBehindIsWaitedFor(t *testing.T) {
 		w := newWorld(t, 6, 4, 4)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		r := logreader.New(feed, &w.live, archivetest.NewFollower(w.arch))
+		r := logreader.New(feed, &w.live, &w.live, archivetest.NewFollower(w.arch))
 		got, err := numbers(r.Read(ctx, evtlog.Window{}))
 		if got != "" || !errors.Is(err, context.DeadlineExceeded) || ctx.Err() == nil {
 			t.Errorf("got %q, %v", got, err)
@@ -86,7 +86,7 @@ func TestANodeThatIsFarBehindIsWaitedFor(t *testing.T) {
 				return nil
 			})
 		}))
-		r := logreader.New(feed, &w.live, archivetest.NewFollower(w.arch))
+		r := logreader.New(feed, &w.live, &w.live, archivetest.NewFollower(w.arch))
 		if got, err := numbers(r.Read(t.Context(), evtlog.Window{})); got != "" || !errors.Is(err, down) {
 			t.Errorf("got %q, %v; want the error of the archive", got, err)
 		}
@@ -122,7 +122,7 @@ func TestRecordArrivingAtTimeoutIsYielded(t *testing.T) {
 	for reverse, want := range map[bool]string{false: "a1 a2 a3 l4", true: "l4 a3 a2 a1"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 4, 3, 3)
-			r := logreader.New(feed, &w.live, &slowArchive{Archive: w.arch})
+			r := logreader.New(feed, &w.live, &w.live, &slowArchive{Archive: w.arch})
 			if got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: reverse})); err != nil || got != want {
 				t.Errorf("got %q, %v; want %q", got, err, want)
 			}
@@ -135,7 +135,8 @@ func TestRecordArrivingAtTimeoutIsYielded(t *testing.T) {
 		if _, err := w.arch.Append(t.Context(), feed, evtid.ID{}, only); err != nil {
 			t.Fatal(err)
 		}
-		r := logreader.New(feed, &w.live, &slowArchive{Archive: w.arch})
+		w.live.Publish(only[0].ID)
+		r := logreader.New(feed, &w.live, &w.live, &slowArchive{Archive: w.arch})
 		if got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: true})); err != nil || got != "a1" {
 			t.Errorf("got %q, %v; want the one record once", got, err)
 		}

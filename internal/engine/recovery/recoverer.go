@@ -125,6 +125,12 @@ func (r *Recoverer) AwaitReadable(ctx context.Context) (redislog.State, error) {
 	return state, r.verifyIdentity(ctx, state)
 }
 
+// HasArchive reports whether a stream in the given state is known to be archived by any process.
+// Reads of other streams need no epoch.
+func (r *Recoverer) HasArchive(s redislog.State) bool {
+	return s.Ready() || r.log.NeedsRecovery(s) || r.cfg.Source != nil && r.cfg.Source.HasArchive(redislog.State{})
+}
+
 // Sync is like [Recoverer.AwaitReadable], and also makes the published watermark equal to the
 // archive's. The result is not ready only if the stream exists neither in Redis nor in the archive.
 // Sync needs the archive.

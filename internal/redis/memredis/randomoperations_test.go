@@ -243,7 +243,7 @@ func (w *workload) lastID(key string) evtid.ID {
 
 func (w *workload) readByKey() {
 	window := evtlog.Window{After: pick(w.Rand, evtid.ID{}, w.recentID()), To: evtid.Max, Limit: w.count(), Reverse: w.oneIn(2)}
-	w.log.KeyPage(w.ctx, w.key(), window, w.oneIn(4))
+	w.log.ReadPage(w.ctx, redislog.PageQuery{Key: w.key(), Window: window, SkipArchived: w.oneIn(4)})
 	w.log.PruneIndex(w.ctx)
 }
 

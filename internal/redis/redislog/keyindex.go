@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -30,23 +31,19 @@ const (
 	denseRatio = 5
 )
 
-// KeyPage returns one page of a key's records, and the published watermark. w.To and w.Limit must
-// be set.
-//
-// If skipArchived is true and the watermark is greater than w.After, KeyPage returns no records,
-// because the caller will read them from the archive.
-func (l *Log) KeyPage(ctx context.Context, key string, w evtlog.Window, skipArchived bool) (records []evtlog.Record, watermark evtid.ID, err error) {
+// keyPage is [Log.ReadPage] for one key.
+func (l *Log) keyPage(ctx context.Context, q PageQuery) ([]evtlog.Record, State, error) {
 	for mayScan := true; ; mayScan = false {
-		search := keySearch{log: l, key: key, window: w, skipArchived: skipArchived, mayScan: mayScan, rest: w}
+		search := keySearch{log: l, key: q.Key, window: q.Window, skipArchived: q.SkipArchived, mayScan: mayScan, rest: q.Window}
 		if err := search.run(ctx); err != nil {
-			return nil, evtid.ID{}, err
+			return nil, State{}, err
 		}
 		whole, err := search.checkComplete(ctx)
 		if err != nil {
-			return nil, evtid.ID{}, err
+			return nil, State{}, err
 		}
 		if whole {
-			return search.found, search.watermark, nil
+			return search.found, search.state, nil
 		}
 	}
 }
@@ -61,9 +58,10 @@ type keySearch struct {
 	mayScan bool
 
 	// rest is the part of the window that was not searched yet.
-	rest      evtlog.Window
-	found     []evtlog.Record
-	watermark evtid.ID
+	rest  evtlog.Window
+	found []evtlog.Record
+	// state was read after the last record.
+	state State
 	// spansReplies is true if found was collected from several replies, so that a trim may have
 	// intervened.
 	spansReplies bool
@@ -75,8 +73,7 @@ func (k *keySearch) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		k.watermark = page.watermark
-		if k.skips(page.watermark) {
+		if k.skips() {
 			k.found = nil
 			return nil
 		}
@@ -103,9 +100,15 @@ func (k *keySearch) run(ctx context.Context) error {
 	}
 }
 
-// skips reports whether the caller would discard a page that has this watermark.
-func (k *keySearch) skips(watermark evtid.ID) bool {
-	return k.skipArchived && k.window.After.Less(watermark)
+// skips reports whether the caller would discard the page.
+func (k *keySearch) skips() bool {
+	return k.skipArchived && k.window.After.Less(k.state.Published)
+}
+
+// readRange reads up to n records of all keys, in the direction of the search.
+func (k *keySearch) readRange(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, err error) {
+	page, k.state, err = k.log.ReadPage(ctx, PageQuery{Window: evtlog.Window{After: after, To: to, Limit: n, Reverse: k.window.Reverse}})
+	return page, err
 }
 
 // add adds the records of the key in one reply, up to the limit.
@@ -121,12 +124,7 @@ func (k *keySearch) add(records []evtlog.Record) {
 
 // scan searches the next records of the rest. done is true if the page is full or the window ends.
 func (k *keySearch) scan(ctx context.Context) (done bool, err error) {
-	var page []evtlog.Record
-	if k.rest.Reverse {
-		page, err = k.log.PageBefore(ctx, k.rest.After, k.rest.To, scanRecords)
-	} else {
-		page, k.watermark, err = k.log.Page(ctx, k.rest.After, k.rest.To, scanRecords)
-	}
+	page, err := k.readRange(ctx, k.rest.After, k.rest.To, scanRecords)
 	if err != nil {
 		return false, err
 	}
@@ -150,8 +148,7 @@ func (k *keySearch) checkComplete(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	oldest := k.found[0].ID
-	page, watermark, err := k.log.Page(ctx, oldest.Prev(), oldest, 1)
-	k.watermark = watermark
+	page, err := k.readRange(ctx, oldest.Prev(), oldest, 1)
 	return len(page) == 1, err
 }
 
@@ -164,8 +161,6 @@ type indexPage struct {
 	// indexedThrough.
 	complete       bool
 	indexedThrough evtid.ID
-
-	watermark evtid.ID
 }
 
 // readIndex extends the index by one step, and reads the indexed records of the remaining window.
@@ -174,7 +169,7 @@ func (k *keySearch) readIndex(ctx context.Context) (indexPage, error) {
 	if err != nil {
 		return page, err
 	}
-	if k.skips(page.watermark) {
+	if k.skips() {
 		return page, nil
 	}
 	err = k.readIDs(ctx, &page)
@@ -189,33 +184,34 @@ func (k *keySearch) readIndex(ctx context.Context) (indexPage, error) {
 func (k *keySearch) runScript(ctx context.Context, n int) (page indexPage, err error) {
 	w := k.rest
 	args := eval(keyReadScript, k.log.indexKeys(), k.key, paddedEntryID(w.After), paddedEntryID(w.To), w.Limit, wire.PageBytes, w.Reverse, n)[1:]
+	check := trailingCheck{log: k.log}
 	for send := keyReadScript.SendHash; ; {
 		err = k.log.with(ctx, "read a key of", func(s *session) error {
 			page = indexPage{}
 			_ = send(s.Conn, args...) // Flush repeats the error
-			s.send(command{"GET", k.log.stream.Archived()})
-			return page.receiveScript(s, k.key)
+			s.send(check.command())
+			return page.receiveScript(s, k.key, &check)
 		})
-		if isNoScript(err) {
+		switch {
+		case err == nil:
+			k.state, err = check.result(ctx)
+			return page, err
+		case isNoScript(err):
 			send = keyReadScript.Send
-		} else if !rejectedWith(err, "BEHIND ") {
+		case !rejectedWith(err, "BEHIND "):
 			return page, err
 		}
 	}
 }
 
-// receiveScript receives the reply of the script, and the watermark.
-func (p *indexPage) receiveScript(s *session, key string) error {
+// receiveScript receives the replies of the script and of the check.
+func (p *indexPage) receiveScript(s *session, key string, check *trailingCheck) error {
 	if err := s.Flush(); err != nil {
 		return err
 	}
 	scriptErr := s.Scan(func(in *redisconn.Scanner) { p.scan(in, key) })
-	published, err := s.Receive()
-	if scriptErr != nil {
-		return scriptErr
-	}
-	p.watermark = publishedOf(published)
-	return err
+	checkErr := check.receive(s.Receive()) // read every reply, even after an error
+	return cmp.Or(scriptErr, checkErr)
 }
 
 // scan scans the reply of keyread.lua.
@@ -262,21 +258,23 @@ func (k *keySearch) readIDs(ctx context.Context, p *indexPage) (err error) {
 		return nil
 	}
 	before := *p
-	return k.log.with(ctx, "read a key of", func(s *session) error {
+	check := trailingCheck{log: k.log}
+	err = k.log.with(ctx, "read a key of", func(s *session) error {
 		*p = before
-		return p.readSingly(s, k.log.stream.Key())
+		return p.readSingly(s, k.log.stream.Key(), &check)
 	})
+	if err != nil {
+		return err
+	}
+	k.state, err = check.result(ctx)
+	return err
 }
 
 // readDense reads a limited range that starts at the first of ids. dense is true if the range
 // contained all of them.
 func (k *keySearch) readDense(ctx context.Context, p *indexPage, ids []evtid.ID) (dense bool, err error) {
-	var records []evtlog.Record
-	if first, last := ids[0], ids[len(ids)-1]; k.window.Reverse {
-		records, err = k.log.PageBefore(ctx, last.Prev(), first, denseRatio*len(ids))
-	} else {
-		records, _, err = k.log.Page(ctx, first.Prev(), last, denseRatio*len(ids))
-	}
+	first, last := ids[0], ids[len(ids)-1]
+	records, err := k.readRange(ctx, evtid.Earlier(first, last).Prev(), evtid.Later(first, last), denseRatio*len(ids))
 	taken := 0
 	for _, r := range records {
 		if taken < len(ids) && r.ID == ids[taken] {
@@ -289,7 +287,7 @@ func (k *keySearch) readDense(ctx context.Context, p *indexPage, ids []evtid.ID)
 }
 
 // readSingly reads the record of each ID with a command of its own, in pipelines that fit the page.
-func (p *indexPage) readSingly(s *session, stream string) error {
+func (p *indexPage) readSingly(s *session, stream string, check *trailingCheck) error {
 	for p.lacksRecords() {
 		count := min(len(p.ids), countFor(wire.PageBytes-p.bytes, p.largest))
 		for _, id := range p.ids[:count] {
@@ -297,7 +295,10 @@ func (p *indexPage) readSingly(s *session, stream string) error {
 			s.send(command{"XRANGE", stream, entry, entry, "COUNT", "1"})
 		}
 		p.ids = p.ids[count:]
-		if err := p.receiveRecords(s, count); err != nil {
+		s.send(check.command())
+		readErr := p.receiveRecords(s, count)
+		checkErr := check.receive(s.Receive())
+		if err := cmp.Or(readErr, checkErr); err != nil {
 			return err
 		}
 	}

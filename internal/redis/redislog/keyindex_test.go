@@ -64,7 +64,7 @@ func mixedIDs(key string, first, last int) (ids []evtid.ID) {
 func readKey(t *testing.T, l *Log, key string, w evtlog.Window) (ids []evtid.ID) {
 	t.Helper()
 	for {
-		page, _, err := l.KeyPage(t.Context(), key, w, false)
+		page, _, err := l.ReadPage(t.Context(), PageQuery{Key: key, Window: w})
 		if err != nil || len(page) > w.Limit {
 			t.Fatalf("%s %+v: %d records, %v", key, w, len(page), err)
 		}
@@ -121,11 +121,12 @@ func TestArchivedRecordsAreNotIndexedForAReadOfTheArchive(t *testing.T) {
 	srv, l := realLog(t)
 	fillKeyed(t, l, 3000, withMixedKey)
 	srv.Do("SET", l.stream.Archived(), at(2900).String())
-	page, watermark, err := l.KeyPage(t.Context(), "sparse", evtlog.Window{To: evtid.Max, Limit: 1000}, true)
+	page, state, err := l.ReadPage(t.Context(), PageQuery{Key: "sparse", Window: evtlog.Window{To: evtid.Max, Limit: 1000}, SkipArchived: true})
+	watermark := state.Published
 	if err != nil || len(page) > 0 || watermark != at(2900) {
 		t.Fatalf("%d records, watermark %s, %v", len(page), watermark, err)
 	}
-	page, _, err = l.KeyPage(t.Context(), "sparse", evtlog.Window{After: watermark, To: evtid.Max, Limit: 1000}, true)
+	page, _, err = l.ReadPage(t.Context(), PageQuery{Key: "sparse", Window: evtlog.Window{After: watermark, To: evtid.Max, Limit: 1000}, SkipArchived: true})
 	if err != nil {
 		t.Fatal(err)
 	}

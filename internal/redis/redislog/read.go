@@ -103,6 +103,16 @@ type followUp struct {
 	receive func(reply any, err error) error
 }
 
+// followUpAlone runs the follow-up commands of a query that needs no step.
+func (q rangeQuery) followUpAlone(s *session) error {
+	for _, f := range q.then {
+		if err := f.receive(s.do(f.command)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // rangePage collects the replies to the steps of a rangeQuery.
 type rangePage struct {
 	records []evtlog.Record
@@ -152,7 +162,7 @@ func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error 
 			return err
 		}
 		if oldest, isList := reply.([]any); isList && len(oldest) == 0 {
-			return nil
+			return q.followUpAlone(s)
 		}
 	}
 	for {

@@ -20,11 +20,20 @@ type Watcher struct{ conn *redisconn.Conn }
 // Watched is one stream of a wait.
 type Watched struct {
 	Log *Log
+	// Committed waits for the published watermark to pass After, instead of waiting for an append.
+	Committed bool
 	// After is the entry ID above which an entry counts; "" is the beginning. Wait
 	// moves it to the first entry above it.
 	After string
 	// Appended is set by Wait: it reports whether there was such an entry.
 	Appended bool
+}
+
+func (w Watched) key() string {
+	if w.Committed {
+		return CommittedKey(w.Log.stream)
+	}
+	return w.Log.stream.Key()
 }
 
 // WatchGroup returns a label that is equal for all streams that can share a [Watcher]. On Redis
@@ -51,7 +60,7 @@ func (w *Watcher) Wait(ctx context.Context, streams []Watched, block time.Durati
 	words := []any{"COUNT", 1, "BLOCK", millis(block), "STREAMS"}
 	for i := range streams {
 		streams[i].Appended = false
-		words = append(words, streams[i].Log.stream.Key())
+		words = append(words, streams[i].key())
 	}
 	for _, s := range streams {
 		words = append(words, cmp.Or(s.After, "0"))
@@ -76,7 +85,7 @@ func scanWait(in *redisconn.Scanner, streams []Watched) {
 			in.Fail("expected a pair of stream key and entries")
 		}
 		key := string(takeText(in, in.Length('$')))
-		i := slices.IndexFunc(streams, func(s Watched) bool { return s.Log.stream.Key() == key })
+		i := slices.IndexFunc(streams, func(s Watched) bool { return s.key() == key })
 		if i < 0 {
 			in.Fail("the reply contains a stream that was not requested")
 			return

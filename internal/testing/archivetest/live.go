@@ -10,23 +10,27 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // The steps of MemoryLive, one before each command to a real server. BeforePublished is
-// between the two commands of Page: the server may run commands of other clients there,
+// between the two commands of ReadPage: the server may run commands of other clients there,
 // although both are in one pipeline.
 const (
 	BeforeInfo      Step = "before XINFO STREAM"
 	BeforeRemoved   Step = "before XINFO STREAM for what was removed"
 	BeforeRange     Step = "before XRANGE"
-	BeforePublished Step = "before GET of the published watermark"
+	BeforePublished Step = "before the epoch check"
 	BeforeReverse   Step = "before XREVRANGE"
 	AfterRead       Step = "after the last command of a read"
 )
 
-var _ logreader.Live = (*MemoryLive)(nil)
+var (
+	_ logreader.Live     = (*MemoryLive)(nil)
+	_ logreader.Recovery = (*MemoryLive)(nil)
+)
 
-// MemoryLive is a fake Redis stream that implements logreader.Live. As in Redis, IDs only increase,
+// MemoryLive is a fake Redis stream with its recovery. As in Redis, IDs only increase,
 // a trim removes the oldest records but keeps the last ID, and the published watermark never
 // decreases. The zero value is a stream that does not exist. It is safe for concurrent use.
 type MemoryLive struct {
@@ -36,7 +40,10 @@ type MemoryLive struct {
 	top       evtid.ID
 	published evtid.ID
 	removed   evtid.ID
-	restarts  int64
+	commit    bool
+	epoch     int
+	// recoverTo is the watermark that the next recovery publishes, or nil if the stream is ready.
+	recoverTo *evtid.ID
 }
 
 // Append adds records at the end. The first ID that is not above the top is
@@ -76,7 +83,7 @@ func (l *MemoryLive) TrimThrough(id evtid.ID) int {
 	defer l.mu.Unlock()
 	n := l.above(id)
 	if n > 0 {
-		l.removed = l.records[n-1].ID
+		l.removed = evtid.Later(l.removed, l.records[n-1].ID)
 	}
 	// The backing array is left alone: a page may still show it.
 	l.records = l.records[n:]
@@ -84,20 +91,45 @@ func (l *MemoryLive) TrimThrough(id evtid.ID) int {
 }
 
 // Failover replaces the server by a replica that has only the records up to last, and an
-// older published watermark.
-func (l *MemoryLive) Failover(last, published evtid.ID) {
+// older published watermark. archived is the archive's watermark.
+func (l *MemoryLive) Failover(last, published, archived evtid.ID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.records = slices.Clip(l.records[:l.above(last)])
 	l.top, l.published = last, published
-	l.restarts++
+	l.recoverTo = &archived
 }
 
-// Restarts implements logreader.Live. It counts the calls of Failover.
-func (l *MemoryLive) Restarts() int64 {
+// SetCommit begins an epoch with Commit durability.
+func (l *MemoryLive) SetCommit() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.restarts
+	l.commit = true
+	l.epoch++
+}
+
+// HasArchive implements logreader.Recovery.
+func (l *MemoryLive) HasArchive(redislog.State) bool { return true }
+
+// AwaitReadable implements logreader.Recovery. It treats every failover as a divergence.
+func (l *MemoryLive) AwaitReadable(context.Context) (redislog.State, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if w := l.recoverTo; w != nil {
+		l.top, l.published, l.removed = evtid.Later(l.top, *w), *w, *w
+		l.recoverTo = nil
+		l.epoch++
+	}
+	return l.state(), nil
+}
+
+// state returns the result of the epoch check. The caller holds mu.
+func (l *MemoryLive) state() redislog.State {
+	s := redislog.State{Phase: redislog.Checking, Published: l.published, Trimmed: l.removed, Settings: redislog.Settings{Commit: l.commit}}
+	if l.recoverTo == nil {
+		s.Phase, s.Epoch = redislog.Ready, fmt.Sprint(l.epoch)
+	}
+	return s
 }
 
 // Records returns the records that are in the stream.
@@ -107,14 +139,14 @@ func (l *MemoryLive) Records() []evtlog.Record {
 	return page(l.records)
 }
 
-// Last implements logreader.Live.
-func (l *MemoryLive) Last(ctx context.Context) (evtid.ID, error) {
+// End implements logreader.Live.
+func (l *MemoryLive) End(ctx context.Context) (evtid.ID, redislog.State, error) {
 	if err := l.at(ctx, BeforeInfo); err != nil {
-		return evtid.ID{}, err
+		return evtid.ID{}, redislog.State{}, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.top, nil
+	return l.top, l.state(), nil
 }
 
 // Removed implements logreader.Live. It is exact.
@@ -127,57 +159,30 @@ func (l *MemoryLive) Removed(ctx context.Context) (evtid.ID, error) {
 	return l.removed, nil
 }
 
-// Page implements logreader.Live.
-func (l *MemoryLive) Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
-	if err := checkPage(n); err != nil {
-		return nil, evtid.ID{}, err
+// ReadPage implements logreader.Live.
+func (l *MemoryLive) ReadPage(ctx context.Context, q redislog.PageQuery) (records []evtlog.Record, state redislog.State, err error) {
+	if q.Limit <= 0 {
+		return nil, state, fmt.Errorf("archivetest: a page of %d records was asked for; it must be positive", q.Limit)
 	}
-	if err := l.at(ctx, BeforeRange); err != nil {
-		return nil, evtid.ID{}, err
+	step, inOrder := BeforeRange, slices.All[[]evtlog.Record]
+	if q.Reverse {
+		step, inOrder = BeforeReverse, slices.Backward
 	}
-	records := l.span(after, to)
-	records = page(records[:min(n, len(records))])
+	if err := l.at(ctx, step); err != nil {
+		return nil, state, err
+	}
+	for _, r := range inOrder(l.span(q.After, q.To)) {
+		if len(records) < q.Limit && (q.Key == "" || r.Key() == q.Key) {
+			records = append(records, r)
+		}
+	}
 	if err := l.at(ctx, BeforePublished); err != nil {
-		return nil, evtid.ID{}, err
+		return nil, state, err
 	}
 	l.mu.Lock()
-	published := l.published
+	state = l.state()
 	l.mu.Unlock()
-	return records, published, l.at(ctx, AfterRead)
-}
-
-// PageBefore implements logreader.Live.
-func (l *MemoryLive) PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error) {
-	if err := checkPage(n); err != nil {
-		return nil, err
-	}
-	if err := l.at(ctx, BeforeReverse); err != nil {
-		return nil, err
-	}
-	records := l.span(after, to)
-	records = page(records[max(0, len(records)-n):])
-	slices.Reverse(records)
-	return records, l.at(ctx, AfterRead)
-}
-
-// KeyPage implements logreader.Live.
-func (l *MemoryLive) KeyPage(ctx context.Context, key string, w evtlog.Window, skipArchived bool) ([]evtlog.Record, evtid.ID, error) {
-	records := slices.DeleteFunc(page(l.span(w.After, w.To)), func(r evtlog.Record) bool { return r.Key() != key })
-	if w.Reverse {
-		slices.Reverse(records)
-	}
-	_, published, err := l.Page(ctx, w.After, w.To, 1)
-	if skipArchived && w.After.Less(published) {
-		return nil, published, err
-	}
-	return records[:min(w.Limit, len(records))], published, err
-}
-
-func checkPage(n int) error {
-	if n <= 0 {
-		return fmt.Errorf("archivetest: a page of %d records was asked for; it must be positive", n)
-	}
-	return nil
+	return page(records), state, l.at(ctx, AfterRead)
 }
 
 func (l *MemoryLive) span(after, to evtid.ID) []evtlog.Record {
@@ -200,14 +205,4 @@ func page(records []evtlog.Record) []evtlog.Record {
 		out[i].Source = evtlog.Live
 	}
 	return out
-}
-
-// Hole returns the zero ID: no archiver marks the losses of this stream.
-func (l *MemoryLive) Hole(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
-
-// WholeAbove implements logreader.Live. Only Failover leaves a hole, and Restarts shows that.
-func (l *MemoryLive) WholeAbove(context.Context) (id evtid.ID, known bool, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return id, !l.published.IsZero(), nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 var feed = evtlog.StreamName("cm/feed")
@@ -103,7 +104,7 @@ func TestFollowerIsBehindUntilItApplies(t *testing.T) {
 func TestMemoryLiveHasTheRulesOfTheServer(t *testing.T) {
 	var l MemoryLive
 	ctx := t.Context()
-	if top, err := l.Last(ctx); err != nil || !top.IsZero() {
+	if top, _, err := l.End(ctx); err != nil || !top.IsZero() {
 		t.Fatalf("top of an absent stream: %q, %v", top, err)
 	}
 	if err := l.Append(Records(1, 5)...); err != nil {
@@ -115,7 +116,7 @@ func TestMemoryLiveHasTheRulesOfTheServer(t *testing.T) {
 	if n := l.TrimThrough(ID(5)); n != 5 {
 		t.Fatalf("trim removed %d", n)
 	}
-	if top, _ := l.Last(ctx); top != ID(5) {
+	if top, _, _ := l.End(ctx); top != ID(5) {
 		t.Fatalf("the top after a trim of everything is %q", top)
 	}
 	if err := l.Append(Records(3, 3)...); !errors.Is(err, evtlog.ErrNonMonotonic) {
@@ -123,14 +124,14 @@ func TestMemoryLiveHasTheRulesOfTheServer(t *testing.T) {
 	}
 	l.Publish(ID(5))
 	l.Publish(ID(3))
-	if page, watermark, err := l.Page(ctx, evtid.ID{}, ID(9), 10); err != nil || len(page) != 0 || watermark != ID(5) {
-		t.Fatalf("page %v, watermark %q, %v", page, watermark, err)
+	if page, state, err := l.ReadPage(ctx, redislog.PageQuery{Window: evtlog.Window{To: ID(9), Limit: 10}}); err != nil || len(page) != 0 || state.Published != ID(5) {
+		t.Fatalf("page %v, watermark %q, %v", page, state.Published, err)
 	}
 	l.DropPublished()
-	if _, watermark, _ := l.Page(ctx, evtid.ID{}, ID(9), 10); !watermark.IsZero() {
-		t.Fatalf("watermark %q after it was dropped", watermark)
+	if _, state, _ := l.ReadPage(ctx, redislog.PageQuery{Window: evtlog.Window{To: ID(9), Limit: 10}}); !state.Published.IsZero() {
+		t.Fatalf("watermark %q after it was dropped", state.Published)
 	}
-	if _, _, err := l.Page(ctx, evtid.ID{}, ID(9), 0); err == nil {
+	if _, _, err := l.ReadPage(ctx, redislog.PageQuery{Window: evtlog.Window{To: ID(9), Limit: 0}}); err == nil {
 		t.Fatal("a page of no records was given")
 	}
 }
@@ -156,14 +157,14 @@ func TestMemoryLivePages(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			up, _, err := l.Page(t.Context(), tt.after, tt.to, tt.n)
+			up, _, err := l.ReadPage(t.Context(), redislog.PageQuery{Window: evtlog.Window{After: tt.after, To: tt.to, Limit: tt.n}})
 			if err != nil || !slices.EqualFunc(up, tt.up, equal) {
 				t.Errorf("Page gave %v, %v; want %v", up, err, tt.up)
 			}
-			down, err := l.PageBefore(t.Context(), tt.after, tt.to, tt.n)
+			down, _, err := l.ReadPage(t.Context(), redislog.PageQuery{Window: evtlog.Window{After: tt.after, To: tt.to, Limit: tt.n, Reverse: true}})
 			slices.Reverse(down)
 			if err != nil || !slices.EqualFunc(down, tt.down, equal) {
-				t.Errorf("PageBefore gave, reversed, %v, %v; want %v", down, err, tt.down)
+				t.Errorf("a reverse page gave, reversed, %v, %v; want %v", down, err, tt.down)
 			}
 		})
 	}

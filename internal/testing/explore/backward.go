@@ -17,6 +17,8 @@ type BackwardOrder struct {
 	NoWait bool
 	// ShortEnds ends the read at a short page.
 	ShortEnds bool
+	// NoEpochCheck trusts the published watermark of a stream that is not ready.
+	NoEpochCheck bool
 	// Decide replaces logreader.DecideBelow.
 	Decide func(logreader.BelowFacts) logreader.Step
 }
@@ -30,7 +32,8 @@ type backwardState struct {
 	// high is the ID above which everything was read, known the highest watermark that the
 	// reader has learned.
 	high, known uint8
-	proof       proof
+	// seenPublished and knownEpoch are what the reader has learned about Redis.
+	seenPublished, knownEpoch uint8
 	// held is the archive's watermark when ArchiveFirst read it.
 	held uint8
 	// checked is true once the stream was read. seen was its top at that moment.
@@ -96,17 +99,13 @@ func (o BackwardOrder) step(s backwardState, step Step[backwardState]) {
 	case beforePage:
 		o.page(s, step)
 	case readPublished:
-		next.proof.published = s.published
-		if o.PublishedFirst && !s.checked {
+		o.check(s, step)
+	case awaitRecovery:
+		if !s.wiped {
+			next.knownEpoch = s.epoch
 			next.pc = beforePage
-		} else {
-			o.decide(&next)
+			step(next, "reader: the stream is ready")
 		}
-		step(next, "reader: the published watermark is", s.published)
-	case askArchive:
-		next.proof.watermark, next.proof.asked = s.w, true
-		o.decide(&next)
-		step(next, "reader: the watermark is", s.w)
 	case readArchive:
 		o.archive(s, step)
 	}
@@ -167,13 +166,27 @@ func (o BackwardOrder) page(s backwardState, step Step[backwardState]) {
 	step(s, "reader: XREVRANGE gives", page)
 }
 
+// check runs the epoch check. If it fails, the reader waits for recovery and reads the page again.
+func (o BackwardOrder) check(s backwardState, step Step[backwardState]) {
+	if !s.continues(s.knownEpoch) && !o.NoEpochCheck {
+		s.pc = awaitRecovery
+		step(s, "reader: the epoch has ended")
+		return
+	}
+	s.seenPublished = s.published
+	if o.PublishedFirst && !s.checked {
+		s.pc = beforePage
+	} else {
+		o.decide(&s)
+	}
+	step(s, "reader: the published watermark is", s.published)
+}
+
 // decide calls logreader.DecideBelow for the records below the stream.
 func (o BackwardOrder) decide(s *backwardState) {
-	switch o.Decide(logreader.BelowFacts{After: ids[s.after], High: ids[s.high], Proof: s.proof.real()}) {
-	case logreader.AskWatermark:
-		s.pc = askArchive
+	switch o.Decide(logreader.BelowFacts{After: ids[s.after], High: ids[s.high], Published: ids[s.seenPublished]}) {
 	case logreader.ReadArchive:
-		s.known = max(s.known, s.proof.bound())
+		s.known = max(s.known, s.seenPublished)
 		s.pc = readArchive
 	default:
 		s.end()

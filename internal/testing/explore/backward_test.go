@@ -1,10 +1,6 @@
 package explore
 
-import (
-	"testing"
-
-	"github.com/evtlog/evtlog/internal/engine/logreader"
-)
+import "testing"
 
 func TestReadBackward(t *testing.T) { holds(t, Backward(BackwardOrder{})) }
 
@@ -18,14 +14,9 @@ func TestWrongBackwardReads(t *testing.T) {
 		"watermark read before the last page: trimmed in between": {BackwardOrder{PublishedFirst: true}, "missed"},
 		"a node that has not reached the watermark":               {BackwardOrder{NoWait: true}, "missed"},
 		"a short page taken for the end":                          {BackwardOrder{ShortEnds: true}, "missed"},
-		"no published watermark taken for nothing archived":       {BackwardOrder{Decide: noneIsEnd}, "missed"},
+		"no published watermark taken for nothing archived":       {BackwardOrder{NoEpochCheck: true}, "missed"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) { breaks(t, Backward(tt.order), tt.why) })
 	}
-}
-
-func noneIsEnd(f logreader.BelowFacts) logreader.Step {
-	f.Proof.Asked = true
-	return logreader.DecideBelow(f)
 }

@@ -11,9 +11,6 @@ import (
 type ForwardOrder struct {
 	// PublishedFirst reads the published watermark before the page.
 	PublishedFirst bool
-	// AskFirst asks the archive for its watermark before the page is read. The reader needs
-	// it if none is published.
-	AskFirst bool
 	// JumpAhead reads from a node that is behind, and continues above the watermark that
 	// the node should have reached.
 	JumpAhead bool
@@ -23,6 +20,8 @@ type ForwardOrder struct {
 	PublishedGoesBack bool
 	// NoPin leaves an open window open while it is read.
 	NoPin bool
+	// NoEpochCheck trusts the published watermark of a stream that is not ready.
+	NoEpochCheck bool
 	// Decide replaces logreader.DecidePage.
 	Decide func(logreader.PageFacts) logreader.Step
 }
@@ -32,7 +31,7 @@ const (
 	begin = iota
 	beforePage
 	readPublished
-	askArchive
+	awaitRecovery
 	readArchive
 	ended
 )
@@ -50,7 +49,10 @@ type forwardState struct {
 	// for other windows.
 	pinned uint8
 	page   run
-	proof  proof
+	// seenPublished and knownEpoch are what the reader has learned about Redis.
+	seenPublished, knownEpoch uint8
+	// checked is true once the epoch check of this page has passed.
+	checked bool
 	// seen is the top at the last check of the stream.
 	seen uint8
 	// discarded is true if a page was discarded and nothing was yielded since.
@@ -142,16 +144,13 @@ func (o ForwardOrder) read(s forwardState, step Step[forwardState]) {
 	case beforePage:
 		o.page(s, step)
 	case readPublished:
-		next.proof.published = s.published
-		next.pc = beforePage
-		if !o.PublishedFirst {
-			o.decide(&next)
+		o.check(s, step)
+	case awaitRecovery:
+		if !s.wiped {
+			next.knownEpoch = s.epoch
+			next.nextPass()
+			step(next, "reader: the stream is ready")
 		}
-		step(next, "reader: the published watermark is", s.published)
-	case askArchive:
-		next.proof.watermark, next.proof.asked = s.w, true
-		o.decide(&next)
-		step(next, "reader: the watermark is", s.w)
 	case readArchive:
 		o.archive(s, step)
 	}
@@ -174,7 +173,7 @@ func (o ForwardOrder) start(s forwardState, window [2]uint8, size, known uint8, 
 
 // nextPass chooses the first step of the reader's next pass.
 func (s *forwardState) nextPass() {
-	s.page, s.proof = run{}, proof{}
+	s.page, s.seenPublished, s.checked = run{}, 0, false
 	switch {
 	case s.cursor >= s.to:
 		s.end()
@@ -192,21 +191,13 @@ func (s *forwardState) end() {
 	}
 }
 
-// page reads a page of the stream. With PublishedFirst and AskFirst, the reader reads a
-// watermark before.
+// page reads a page of the stream.
 func (o ForwardOrder) page(s forwardState, step Step[forwardState]) {
-	next := s
-	switch {
-	case o.PublishedFirst && s.proof == (proof{}):
-		next.proof.published, next.proof.asked = s.published, true
-		next.proof.watermark = s.w
-		step(next, "reader: the published watermark is", s.published)
-		return
-	case o.AskFirst && !s.proof.asked:
-		next.proof.watermark, next.proof.asked = s.w, true
-		step(next, "reader: the watermark is", s.w)
+	if o.PublishedFirst && !s.checked {
+		o.check(s, step)
 		return
 	}
+	next := s
 	next.seen = s.top
 	if low := max(s.cursor, s.trimmed) + 1; low <= min(s.top, s.to) {
 		next.page = run{low, min(low+s.size-1, s.top, s.to)}
@@ -218,22 +209,36 @@ func (o ForwardOrder) page(s forwardState, step Step[forwardState]) {
 	step(next, "reader: XRANGE gives", next.page)
 }
 
+// check runs the epoch check. If it fails, the reader waits for recovery and reads the page again.
+func (o ForwardOrder) check(s forwardState, step Step[forwardState]) {
+	if !s.continues(s.knownEpoch) && !o.NoEpochCheck {
+		s.pc = awaitRecovery
+		step(s, "reader: the epoch has ended")
+		return
+	}
+	s.seenPublished, s.checked = s.published, true
+	if o.PublishedFirst {
+		s.pc = beforePage
+	} else {
+		o.decide(&s)
+	}
+	step(s, "reader: the published watermark is", s.published)
+}
+
 // decide calls logreader.DecidePage for the page that was read.
 func (o ForwardOrder) decide(s *forwardState) {
 	decision := o.Decide(logreader.PageFacts{
 		Cursor: ids[s.cursor], To: ids[s.to],
 		Full: s.page.len() >= int(s.size), Last: ids[s.page.last],
-		Proof: s.proof.real(),
+		Published: ids[s.seenPublished],
 	})
 	switch decision {
-	case logreader.AskWatermark:
-		s.pc = askArchive
 	case logreader.ReadArchive:
 		if s.discarded {
 			s.broken = spinning
 		}
 		s.discarded = true
-		s.known = max(s.known, s.proof.bound())
+		s.known = max(s.known, s.seenPublished)
 		s.nextPass()
 	default:
 		if s.page.len() > 0 {

@@ -15,14 +15,13 @@ func TestWrongForwardReads(t *testing.T) {
 		why   string
 	}{
 		"published watermark read before the page: trimmed in between":    {ForwardOrder{PublishedFirst: true}, "missed"},
-		"archive's watermark read before the page: trimmed in between":    {ForwardOrder{AskFirst: true}, "missed"},
 		"records that a node does not have yet are skipped":               {ForwardOrder{JumpAhead: true}, "missed"},
 		"a page is read again after a node that is behind":                {ForwardOrder{ReadAgain: true}, "spinning"},
 		"a published watermark that goes back (plain SET, executed late)": {ForwardOrder{PublishedGoesBack: true}, "missed"},
 		"an open end that is not pinned":                                  {ForwardOrder{NoPin: true}, "endless"},
 		"every page taken to be complete":                                 {ForwardOrder{Decide: trusting}, "missed"},
 		"an empty page taken for the end":                                 {ForwardOrder{Decide: emptyEnds}, "missed"},
-		"no published watermark taken for nothing archived":               {ForwardOrder{Decide: noneIsProof}, "missed"},
+		"no published watermark taken for nothing archived":               {ForwardOrder{NoEpochCheck: true}, "missed"},
 		"a page above the published watermark taken to be complete":       {ForwardOrder{Decide: abovePublished}, "missed"},
 	}
 	for name, tt := range tests {
@@ -32,7 +31,7 @@ func TestWrongForwardReads(t *testing.T) {
 
 // trusting yields every page.
 func trusting(f logreader.PageFacts) logreader.Step {
-	f.Proof = logreader.Proof{Asked: true}
+	f.Published = ids[0]
 	return logreader.DecidePage(f)
 }
 
@@ -43,15 +42,10 @@ func emptyEnds(f logreader.PageFacts) logreader.Step {
 	return logreader.DecidePage(f)
 }
 
-func noneIsProof(f logreader.PageFacts) logreader.Step {
-	f.Proof.Asked = true
-	return logreader.DecidePage(f)
-}
-
 // abovePublished compares the published watermark with the page instead of the cursor.
 func abovePublished(f logreader.PageFacts) logreader.Step {
-	if bound, _ := f.Proof.Bound(); bound.Less(f.Last) {
-		f.Proof = logreader.Proof{Asked: true}
+	if f.Published.Less(f.Last) {
+		f.Published = ids[0]
 	}
 	return logreader.DecidePage(f)
 }

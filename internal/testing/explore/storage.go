@@ -2,9 +2,10 @@ package explore
 
 import (
 	"fmt"
+	"strconv"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // modelRecords is how many records there are in the models of reading.
@@ -19,16 +20,6 @@ var ids = func() (t [modelRecords + 2]evtid.ID) {
 	return t
 }()
 
-// number is the inverse of IDs.
-func number(id evtid.ID) uint8 {
-	for n := range ids {
-		if ids[n] == id {
-			return uint8(n)
-		}
-	}
-	return 0
-}
-
 // storage is the stream and the archive that a reader joins. A writer, archivers and archive
 // nodes change them in every way that keeps these rules: records are archived in order, a
 // watermark is published once the archive has its records, and no trim passes it.
@@ -39,8 +30,21 @@ type storage struct {
 	published uint8
 	// applied is the newest record of the archive node that the reader reads from.
 	applied uint8
-	// lost is true if the published watermark was deleted once.
-	lost bool
+	// wiped is true from a loss of Redis until its recovery, which begins the second epoch.
+	wiped bool
+	epoch uint8
+}
+
+// continues reports whether the epoch check accepts a page of a reader that knows the given epoch.
+func (e storage) continues(epoch uint8) bool {
+	ready := func(epoch uint8) redislog.State {
+		return redislog.State{Phase: redislog.Ready, Epoch: strconv.Itoa(int(epoch))}
+	}
+	now := ready(e.epoch)
+	if e.wiped {
+		now = redislog.State{Phase: redislog.Missing}
+	}
+	return now.Continues(ready(epoch))
 }
 
 // next offers every step of all processes except the reader.
@@ -49,6 +53,13 @@ func (e storage) next(step func(e storage, words ...any)) {
 		next := e
 		next.top++
 		step(next, "writer: append", next.top)
+	}
+	if e.wiped {
+		next := e
+		next.wiped, next.published = false, e.w
+		next.epoch++
+		step(next, "recovery: publish the watermark", e.w)
+		return
 	}
 	for w := e.w + 1; w <= e.top; w++ {
 		next := e
@@ -60,9 +71,7 @@ func (e storage) next(step func(e storage, words ...any)) {
 		next.applied = applied
 		step(next, "archive node: apply through", applied)
 	}
-	// After the watermark was deleted, a late command of a dead archiver could publish one
-	// below trimmed. The model leaves that out: reads are not promised to survive it.
-	for published := max(e.published+1, e.trimmed); published <= e.w; published++ {
+	for published := e.published + 1; published <= e.w; published++ {
 		next := e
 		next.published = published
 		step(next, "archiver: publish the watermark", published)
@@ -72,26 +81,12 @@ func (e storage) next(step func(e storage, words ...any)) {
 		next.trimmed = trimmed
 		step(next, "archiver: XTRIM through", trimmed)
 	}
-	if e.published > 0 && !e.lost {
+	// Package committed models the loss of records that are not archived.
+	if e.epoch == 0 && e.w == e.top {
 		next := e
-		next.published, next.lost = 0, true
-		step(next, "another program: DEL the watermark")
+		next.wiped, next.published, next.trimmed = true, 0, e.top
+		step(next, "Redis: lose all data")
 	}
-}
-
-// proof is logreader.Proof in record numbers.
-type proof struct {
-	published, watermark uint8
-	asked                bool
-}
-
-func (p proof) real() logreader.Proof {
-	return logreader.Proof{Published: ids[p.published], Watermark: ids[p.watermark], Asked: p.asked}
-}
-
-func (p proof) bound() uint8 {
-	bound, _ := p.real().Bound()
-	return number(bound)
 }
 
 // run is the records first..last, in either direction. first is 0 if the run is empty.
