@@ -179,10 +179,9 @@ func (p *procedure) restoreKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	expired := now.Add(-p.settings.Window)
-	newestExpired, _ := evtid.Before(expired) // zero if that time is before all IDs
+	newestExpired, _ := evtid.Before(now.Add(-p.settings.Window)) // zero if that time is before all IDs
 	span.After = evtid.Later(span.After, newestExpired)
-	return p.log.RestoreKeys(ctx, p.state, p.archivedRecords(ctx, span), expired)
+	return p.log.RestoreKeys(ctx, p.state, p.archivedRecords(ctx, span), now, p.settings.Window)
 }
 
 func (p *procedure) finish(ctx context.Context) error {

@@ -461,7 +461,7 @@ func (w *workload) recoverStream() {
 		w.log.Undo(w.ctx, state, w.watermark)
 		for _, r := range w.archived[max(len(w.archived)-5, 0):] {
 			only := func(yield func(evtlog.Record, error) bool) { yield(r, nil) }
-			w.log.RestoreKeys(w.ctx, state, only, r.ID.Time().Add(-time.Hour))
+			w.log.RestoreKeys(w.ctx, state, only, r.ID.Time(), time.Hour)
 		}
 	}
 	w.log.FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})

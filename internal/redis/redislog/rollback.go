@@ -86,9 +86,9 @@ func (u *Undone) add(call any) error {
 const keysPerRestore = 500
 
 // RestoreKeys restores the idempotency keys and producer states that archived records carry. The
-// records must be in ID order. expired is the time, on the Redis clock, of the records whose
-// idempotency keys expire now.
-func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], expired time.Time) error {
+// records must be in ID order. now is the time on the Redis clock, and each idempotency key lasts for
+// the rest of its window.
+func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], now time.Time, window time.Duration) error {
 	keys := []string{l.stream.Key()}
 	var args []any
 	flush := func() error {
@@ -104,8 +104,9 @@ func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlo
 		if !ok {
 			continue
 		}
+		age := max(0, now.Sub(r.ID.Time())) // an ID can be ahead of the clock
 		keys = append(keys, IdempotencyKey(l.stream, tag.Hash))
-		args = append(args, r.ID.Entry()+" "+tag.Digest, max(1, millis(r.ID.Time().Sub(expired))))
+		args = append(args, r.ID.Entry()+" "+tag.Digest, max(1, millis(window-age)))
 		if tag.Producer != "" {
 			keys = append(keys, ProducerKey(l.stream, tag.Producer))
 			args = append(args, paddedEntryID(r.ID)+" "+tag.Next, millis(producerTTL))
