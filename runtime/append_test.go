@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
@@ -79,6 +80,15 @@ func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outc
 	return done
 }
 
+// createAndRejectAppends first stores the stream's settings, without which Commit appends nothing.
+func createAndRejectAppends(t *testing.T, s *Stream, store *archivetest.Memory) {
+	t.Helper()
+	if err := s.Admin().Create(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	rejectAppends(store)
+}
+
 // rejectAppends makes the archive fail like one on a full disk.
 func rejectAppends(store *archivetest.Memory) {
 	store.SetHook(func(_ context.Context, step archivetest.Step) error {
@@ -106,7 +116,7 @@ func TestCommitIsUncertainWhileTheArchiveIsUnavailable(t *testing.T) {
 			t.Parallel()
 			store := archivetest.NewMemory()
 			_, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
-			rejectAppends(store)
+			createAndRejectAppends(t, s, store)
 			ctx, cancel := context.WithCancel(t.Context())
 			outcome := beginAppend(ctx, t, s, way)
 			wait.For(t, "the archiver to fail", func() bool { return s.archiver.Err() != nil })
@@ -130,7 +140,7 @@ func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	srv, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
-	rejectAppends(store)
+	createAndRejectAppends(t, s, store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	srv.Do("FLUSHALL")
 	lost := wantUncertain(t, outcome).ID
@@ -147,14 +157,13 @@ func TestResolveWithCommitWaitsForBatchInFlight(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	srv, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
-	rejectAppends(store)
+	createAndRejectAppends(t, s, store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	srv.Do("FLUSHALL")
 	lost := wantUncertain(t, outcome).ID
 	srv.Do("XADD", s.name.Key(), lost.Next().Entry(), "n", "2")
-	ctx, cancel := context.WithCancel(wait.Context(t))
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	s.waiters.Request = func(context.Context) { cancel() }
 	if _, ok := errors.AsType[*evtlog.UncertainError](s.Resolve(ctx, lost)); !ok {
 		t.Error("Resolve has an outcome before the archive has passed the ID")
 	}
@@ -164,7 +173,7 @@ func TestStopEndsTheWaitOfCommit(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	_, rt, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
-	rejectAppends(store)
+	createAndRejectAppends(t, s, store)
 	outcome := beginAppend(t.Context(), t, s, "Append")
 	_ = rt.Stop(t.Context())
 	if err := wantUncertain(t, outcome); !errors.Is(err, evtlog.ErrStopped) {
@@ -261,7 +270,7 @@ func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	if err := writer.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	rt := startOnServer(t, srv, StreamConfig{Name: "q/s"})
+	rt := startOnServer(t, srv, StreamConfig{Name: "q/s", ExternalArchive: true})
 	log = rt.Stream("q/s")
 	want := func(what string, wantErr error) {
 		for _, after := range []evtid.ID{{}, archivetest.ID(1)} {

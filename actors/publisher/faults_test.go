@@ -421,6 +421,28 @@ func TestAbsentRecordIsRetriedWithNewID(t *testing.T) {
 	}
 }
 
+// An archiver may have read the record before the wipe. No archiver runs here, so no proof arrives.
+func TestAbsentRecordGetsNoNewIDInAnotherEpoch(t *testing.T) {
+	t.Parallel()
+	arch := archivetest.NewMemory()
+	var inTransit []evtlog.Record
+	b, _, err := appendWithLostReply(t, arch, func(t *testing.T, server *redistest.Server, b *fixture) {
+		inTransit = stored(t, b.log)
+		server.Do("FLUSHALL")
+		server.Do("XADD", feedStream(t).Key(), inTransit[3].ID.Next().Entry(), "other", "writer")
+	})
+	if !errors.As(err, new(*evtlog.UncertainError)) {
+		t.Fatalf("got %v, want an uncertain outcome", err)
+	}
+	appendAll(t, b, 1) // although the stream is not ready
+	if _, err := arch.Append(wait.Context(t), feedStream(t), evtid.ID{}, inTransit); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Resolve(wait.Context(t), inTransit[3].ID); err != nil {
+		t.Errorf("Resolve after the record has reached the archive: %v", err)
+	}
+}
+
 func TestTrimmedRecordWithoutArchiveStaysUncertain(t *testing.T) {
 	t.Parallel()
 	b, _, err := appendWithLostReply(t, nil, func(t *testing.T, server *redistest.Server, _ *fixture) {

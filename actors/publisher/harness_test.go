@@ -73,9 +73,25 @@ func newFixture(t testing.TB, c *redislog.Client, cfg publisher.Config, arch arc
 	b := &fixture{}
 	cfg.Observer = b.observe
 	b.log = c.Log(feedStream(t))
+	if arch != nil {
+		b.log = c.ArchivedLog(feedStream(t))
+		beginEpoch(t, b.log)
+	}
 	b.Publisher = publisher.New(cfg, b.log, arch).IdleAfter(publisher.Never)
 	b.system = supervise.NewSystem(supervise.Config{Observer: b.observe})
 	return b
+}
+
+// beginEpoch makes a new stream ready, as its first recovery would.
+func beginEpoch(t testing.TB, log *redislog.Log) {
+	t.Helper()
+	state, err := log.BeginEpoch(wait.Context(t), redislog.State{Phase: redislog.Missing}, redislog.Checking)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := log.FinishRecovery(wait.Context(t), state, evtid.ID{}, redislog.Settings{}); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func (b *fixture) run(t testing.TB, spec supervise.Spec) *supervise.Component {

@@ -34,7 +34,11 @@ func TestRetriedPaymentIsCreditedOnce(t *testing.T) {
 			retry := begin(t.Context(), pay)
 			wait.For(t, "the retry to reach Redis", func() bool { return b.Admin().Stats().LastReply.After(before) })
 			b.archive.outcome <- outcome
-			b.check(wait.Receive(t, "the result of the retry", retry))
+			err := wait.Receive(t, "the result of the retry", retry)
+			if outcome == nil && errors.As(err, new(*evtlog.UncertainError)) { // the late write has undone the retry
+				err = pay(wait.Context(t))
+			}
+			b.check(err)
 
 			want := []evtlog.ID{receipt}
 			if got := b.archivedPayments(); !slices.Equal(got, want) {
@@ -85,7 +89,7 @@ func TestOneAppendWritesOnce(t *testing.T) {
 				b.server.Do("FLUSHALL")
 				b.appendAbove(id)
 				disconnect()
-				wait.For(t, "the publisher to wait, or to append again", func() bool { return b.isAwaited(id) || b.Admin().Stats().Appended > 1 })
+				wait.For(t, "the publisher to give up, or to append again", func() bool { return len(result) > 0 || b.Admin().Stats().Appended > 1 })
 				b.archive.outcome <- outcome
 
 				err := wait.Receive(t, "the result", result)

@@ -99,6 +99,8 @@ func TestBadArgumentsChangeNothing(t *testing.T) {
 	wantError(t, try(s), evtlog.ErrBadField)
 	wantError(t, try(s, event, []evtlog.Field{evtlog.F("id", "x")}), evtlog.ErrBadField)
 	wantError(t, try(s.Key("a"), event, []evtlog.Field{evtlog.F("key", "b")}), evtlog.ErrBadField)
+	manyFields := slices.Repeat(event, evtlog.MaxFields)
+	wantError(t, try(s, slices.Repeat([][]evtlog.Field{manyFields}, 100)...), evtlog.ErrTooLarge)
 	wantError(t, try(s, half, half), evtlog.ErrTooLarge)
 	wantError(t, try(s, make([][]evtlog.Field, 501)...), evtlog.ErrTooLarge)
 	for _, key := range []string{"", "a\x00", strings.Repeat("k", 257)} {

@@ -146,10 +146,15 @@ func TestIfLastHoldsAcrossDisconnectsAndTrims(t *testing.T) {
 
 func TestIfLastHoldsAcrossSlotMoveAndFailover(t *testing.T) {
 	t.Parallel()
+	t.Run("no archive", func(t *testing.T) { raceAcrossSlotMoveAndFailover(t, runtime.StreamConfig{}) })
+	t.Run("archive", func(t *testing.T) { raceAcrossSlotMoveAndFailover(t, archivedIn(archivetest.NewMemory())) })
+}
+
+func raceAcrossSlotMoveAndFailover(t *testing.T, cfg runtime.StreamConfig) {
 	// Only the planned failover is allowed: any other may lose records.
 	cluster, slot := redistest.StartCluster(t, 3, "--cluster-replica-no-failover", "yes"), int(keyspace.Slot(name.Key()))
-	s := open(t, cluster.URL(), runtime.StreamConfig{})
-	r := startRace(t, s, open(t, cluster.URL(), runtime.StreamConfig{}))
+	s := open(t, cluster.URL(), cfg)
+	r := startRace(t, s, open(t, cluster.URL(), cfg))
 	r.progress(t)
 	owner, _ := cluster.Owner(t, slot)
 	next := (slices.Index(cluster.Masters, owner) + 1) % 3
@@ -193,7 +198,7 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
 	trimmed, live := appendAfter(t, s.Key("a"), none), appendAfter(t, s.Key("b"), none)
 	check(t, s.ArchiveAndTrim(ctx))
-	without := open(t, url, runtime.StreamConfig{})
+	without := open(t, url, runtime.StreamConfig{ExternalArchive: true})
 	_, _, err := without.Key("a").AppendAtomic(ctx, evtlog.Precondition{IfLast: &none}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
 	wantRecords(t, s, trimmed, live, appendAfter(t, without.Key("b"), live))

@@ -40,6 +40,9 @@ func archivedIn(store archive.Archive) runtime.StreamConfig {
 	return runtime.StreamConfig{Archive: store, IdempotencyWindow: time.Hour}
 }
 
+// archivedElsewhere is like archivedIn for a process without the archive.
+var archivedElsewhere = runtime.StreamConfig{ExternalArchive: true, IdempotencyWindow: time.Hour}
+
 // send appends two records, with request as both the idempotency key and the record key. Its IfLast
 // requires that the record key has no records yet.
 func send(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
@@ -313,7 +316,7 @@ func TestIdempotentAppendsSucceedDuringArchiveOutage(t *testing.T) {
 		defer store.SetHook(nil)
 		proxy.CutAll()
 		reconnect(t, s)
-		for i, s := range []*runtime.Stream{s, open(t, url, cfg), open(t, url, runtime.StreamConfig{})} {
+		for i, s := range []*runtime.Stream{s, open(t, url, cfg), open(t, url, archivedElsewhere)} {
 			request := strconv.Itoa(i)
 			id := plain.first(t, s, request)
 			for request, first := range map[string]evtlog.ID{request: id, "trimmed": trimmed, "restored": restored} {
@@ -323,25 +326,24 @@ func TestIdempotentAppendsSucceedDuringArchiveOutage(t *testing.T) {
 	})
 }
 
-// The watermark has passed the lost record, so only the archive can tell whether the record exists.
-func TestRetryOfALostAppendDoesNotSucceedWhileTheArchiveIsUnavailable(t *testing.T) {
+// Deleting the stream's key leaves the idempotency key in Redis, so recovery must remove it.
+func TestRetryOfALostAppendWrites(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	s := open(t, srv.URL(), archivedIn(store))
-	plain.first(t, s, "kept")
+	kept := plain.first(t, s, "kept")
 	check(t, s.Close(ctx))
-	plain.first(t, open(t, srv.URL(), runtime.StreamConfig{IdempotencyWindow: time.Hour}), "lost")
-	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
-	s = open(t, srv.URL(), archivedIn(store))
-	plain.first(t, s, "later")
-	archiveAll(t, s)
+	plain.first(t, open(t, srv.URL(), archivedElsewhere), "lost")
+	srv.Do("DEL", name.Key())
 
 	store.SetHook(failAsUnavailable)
+	s = open(t, srv.URL(), archivedIn(store))
 	_, _, err := sendWithoutIfLast(ctx, s, "lost")
+	wantError(t, err, evtlog.ErrRecovering)
 	wantError(t, err, errArchiveUnavailable)
 	store.SetHook(nil)
-	_, _, err = sendWithoutIfLast(ctx, s, "lost")
-	wantError(t, err, evtlog.ErrNotArchived)
+	plain.wantDuplicate(t, s, "kept", kept)
+	wantRecords(t, s, kept, plain.first(t, s, "lost"))
 }
 
 func TestWriterWithoutTheArchiveDuplicatesNothing(t *testing.T) {
@@ -350,7 +352,7 @@ func TestWriterWithoutTheArchiveDuplicatesNothing(t *testing.T) {
 		t.Run(loss, func(t *testing.T) {
 			t.Parallel()
 			ctx, srv, store := wait.Context(t), losses[loss](t), archivetest.NewMemory()
-			archiving, writer := open(t, srv.url, archivedIn(store)), open(t, srv.url, runtime.StreamConfig{})
+			archiving, writer := open(t, srv.url, archivedIn(store)), open(t, srv.url, archivedElsewhere)
 			plain.first(t, archiving, "older")
 			srv.keep()
 			id := plain.first(t, writer, "request")
@@ -373,144 +375,91 @@ func TestWriterWithoutTheArchiveDuplicatesNothing(t *testing.T) {
 	}
 }
 
-// blockArchiveAppends blocks appends to store until open is called. reached is closed when the
-// first append arrives.
-func blockArchiveAppends(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, open func()) {
-	entered, opened := make(chan struct{}), make(chan struct{})
-	enter := sync.OnceFunc(func() { close(entered) })
-	open = sync.OnceFunc(func() { close(opened) })
-	t.Cleanup(open)
-	store.SetHook(func(_ context.Context, step archivetest.Step) error {
-		if step == archivetest.BeforeAppend {
-			enter()
-			<-opened
+// lateArchive can delay one write of the stream's records for any length of time.
+type lateArchive struct {
+	archive.Archive
+	before atomic.Pointer[func()]
+}
+
+func (a *lateArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	if stream == name {
+		if before := a.before.Swap(nil); before != nil {
+			(*before)()
 		}
-		return nil
-	})
-	return entered, open
-}
-
-// uncancellableArchive ignores the archiver's timeout, so that a blocked append survives on a slow
-// machine.
-type uncancellableArchive struct{ *archivetest.Memory }
-
-func (p uncancellableArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	return p.Memory.Append(context.WithoutCancel(ctx), stream, prev, records)
-}
-
-func TestRecordThatIsBeingArchivedDuringTheLossIsNotDuplicated(t *testing.T) {
-	t.Parallel()
-	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	s := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
-	older := plain.first(t, s, "older")
-	archiveAll(t, s)
-	reached, release := blockArchiveAppends(t, store)
-	id := plain.first(t, s, "request")
-	<-reached
-	srv.Do("FLUSHALL")
-
-	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	if again, _, err := sendWithoutIfLast(brief, s, "request"); err == nil {
-		t.Errorf("the retry has got %s while %s was being archived", again, id)
 	}
-	release()
-	plain.wantDuplicate(t, s, "request", id)
-	wantRecords(t, s, older, id)
+	return a.Archive.Append(context.WithoutCancel(ctx), stream, prev, records)
 }
 
-// The publisher finds its first attempt neither in Redis nor in the archive, and sends it again.
-// The caller appended only once, so the result must not be marked as a duplicate.
-func TestInternalRetryIsNotReportedAsDuplicate(t *testing.T) {
+// delayNext blocks the next write until release is called. reached is closed when that write arrives.
+func (a *lateArchive) delayNext(t *testing.T) (reached <-chan struct{}, release func()) {
+	entered, released := make(chan struct{}), make(chan struct{})
+	release = sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	a.before.Store(new(func() {
+		close(entered)
+		<-released
+	}))
+	return entered, release
+}
+
+// For a while, the original records are in neither Redis nor the archive, so the retry and a competing
+// IfLast both succeed. They are undone once the original reaches the archive.
+func TestLateArchiveWriteUndoesTheAppendsThatMissedIt(t *testing.T) {
 	t.Parallel()
-	srv, store := redistest.Start(t), archivetest.NewMemory()
+	for _, loss := range [][]string{{"FLUSHALL"}, {"DEL", name.Key()}} {
+		t.Run(loss[0], func(t *testing.T) {
+			t.Parallel()
+			srv, store := redistest.Start(t), &lateArchive{Archive: archivetest.NewMemory()}
+			s, other := open(t, srv.URL(), archivedIn(store)), open(t, srv.URL(), archivedElsewhere)
+			older := plain.first(t, s, "older")
+			archiveAll(t, s)
+			reached, release := store.delayNext(t)
+			id := plain.first(t, s, "request")
+			wait.Receive(t, "the write to the archive", reached)
+			srv.Do(loss...)
+
+			appendAfter(t, s, older)
+			plain.first(t, other, "request")
+			release()
+			archiveAll(t, s)
+			plain.wantDuplicate(t, s, "request", id)
+			plain.wantDuplicate(t, other, "request", id)
+			wantConflict(t, s, older, id)
+			wantRecords(t, s, older, id)
+		})
+	}
+}
+
+// The publisher finds its attempt neither in Redis nor in the archive, and must not send it again.
+func TestAppendWhoseReplyAndRecordAreLostIsUncertain(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), &lateArchive{Archive: archivetest.NewMemory()}
 	proxy := faultproxy.Start(t, srv.Addr)
-	s := open(t, proxy.URL(), archivedIn(uncancellableArchive{store}))
+	s, writer := open(t, srv.URL(), archivedIn(store)), open(t, proxy.URL(), archivedElsewhere)
 	older := plain.first(t, s, "older")
 	archiveAll(t, s)
-	reached, release := blockArchiveAppends(t, store)
+	reached, release := store.delayNext(t)
 	failAfterWriting(t, proxy, func() {
 		<-reached
 		srv.Do("FLUSHALL")
-		proxy.Rewrite(func(reply []byte) []byte {
-			if bytes.Contains(reply, []byte("UNRESTORED")) {
-				release()
-			}
-			return reply
-		})
 	})
-	id := plain.first(t, s, "request")
-	wantRecords(t, s, older, id)
-}
-
-// After a loss, the archive's current watermark is published in Redis again. If a batch that was in
-// flight then reaches the archive, the published watermark is too low until the archiver's next
-// cycle.
-func TestRetryIsNotReportedAsLostWhileThePublishedWatermarkIsTooLow(t *testing.T) {
-	t.Parallel()
-	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	s := open(t, srv.URL(), archivedIn(store))
-	older := plain.first(t, s, "older")
-	archiveAll(t, s)
-	wantRecords(t, s, older)
-	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
-	record := taggedRecord(t, "request", older.Time().Add(time.Millisecond))
-	_, err := store.Append(ctx, name, older, []evtlog.Record{record})
-	check(t, err)
-	srv.Do("DEL", redislog.IdempotencyRestoredKey(name))
-	plain.wantDuplicate(t, s, "request", record.ID)
-}
-
-func TestRecordThatIsBeingArchivedDuringADeletionIsNotReportedAsLost(t *testing.T) {
-	t.Parallel()
-	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	s := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
-	older := plain.first(t, s, "older")
-	archiveAll(t, s)
-	reached, release := blockArchiveAppends(t, store)
-	id := plain.first(t, s, "request")
-	<-reached
-	srv.Do("DEL", name.Key())
-
-	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	if _, _, err := sendWithoutIfLast(brief, s, "request"); errors.Is(err, evtlog.ErrNotArchived) {
-		t.Errorf("%s is being archived, and its retry says: %v", id, err)
+	_, _, err := writer.AppendAtomic(ctx, evtlog.Precondition{}, event)
+	uncertain, ok := errors.AsType[*evtlog.UncertainError](err)
+	if !ok {
+		t.Fatalf("got %v, want an uncertain outcome", err)
+	}
+	later := add(t, writer, 1)[0]
+	for _, s := range []*runtime.Stream{s, writer} {
+		brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+		if err := s.Resolve(brief, uncertain.ID); !errors.As(err, new(*evtlog.UncertainError)) {
+			t.Errorf("Resolve returns %v while the record is being archived", err)
+		}
+		cancel()
 	}
 	release()
-	plain.wantDuplicate(t, s, "request", id)
 	archiveAll(t, s)
-	wantRecords(t, s, older, id)
-}
-
-// A process cannot wait for a batch that another process is archiving. It restores the idempotency
-// keys of that batch once the new watermark is published.
-func TestIdempotencyKeysOfBatchInFlightAreRestored(t *testing.T) {
-	t.Parallel()
-	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	first := open(t, srv.URL(), archivedIn(uncancellableArchive{store}))
-	plain.first(t, first, "older")
-	archiveAll(t, first)
-	reached, release := blockArchiveAppends(t, store)
-	id := plain.first(t, first, "request")
-	<-reached
-	srv.Do("FLUSHALL")
-	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
-	second := open(t, srv.URL(), archivedIn(store))
-	plain.first(t, second, "restores the keys")
-	// Once the old watermark is restored, the first archiver can publish its batch without a
-	// rewind.
-	wait.For(t, "the old watermark", func() bool {
-		info, err := second.Admin().Info(ctx)
-		return err == nil && !info.Archived.IsZero()
-	})
-	release()
-	srv.Do("DEL", redislog.LeaseKey(name, "archive"))
-	wait.For(t, "the new watermark", func() bool {
-		info, err := second.Admin().Info(ctx)
-		return err == nil && !info.Archived.Less(id)
-	})
-	plain.wantDuplicate(t, second, "request", id)
+	check(t, s.Resolve(ctx, uncertain.ID))
+	wantRecords(t, s, older, uncertain.ID, later)
 }
 
 // taggedRecord returns the record that sendWithoutIfLast would have stored at the given time.
@@ -532,8 +481,6 @@ func TestRestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	}
 	_, err := store.Append(ctx, name, none, records)
 	check(t, err)
-	// A process with a shorter window restores first.
-	plain.first(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "another")
 	s := open(t, srv.URL(), archivedIn(store))
 	plain.wantDuplicate(t, s, "old", records[1].ID)
 	plain.wantDuplicate(t, s, "before the clock was set back", records[2].ID)
@@ -547,7 +494,7 @@ func TestRestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	}
 }
 
-func TestCallersShareOneRestore(t *testing.T) {
+func TestConcurrentRetriesWaitForAllKeysToBeRestored(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	var records []evtlog.Record
@@ -565,9 +512,6 @@ func TestCallersShareOneRestore(t *testing.T) {
 	}
 	callers.Wait()
 	plain.first(t, s, "another")
-	if restores := srv.List("HMGET", redislog.IdempotencyRestoredKey(name), "restores"); restores[0] != "1" {
-		t.Errorf("%s restores", restores)
-	}
 }
 
 func TestWipeDuringARestoreIsNoticed(t *testing.T) {

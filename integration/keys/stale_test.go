@@ -359,7 +359,7 @@ func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
 				}
 			}
 			verify()
-			want = append(want, add(t, open(t, srv.URL(), runtime.StreamConfig{}), 1)...)
+			want = append(want, add(t, open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true}), 1)...)
 			reached(want[3])
 			verify()
 		})
@@ -458,11 +458,11 @@ func TestEraseReachesARunningRetryOfTheRecord(t *testing.T) {
 	})
 }
 
-func TestRetryOfALostAppendIsAnError(t *testing.T) {
+func TestRetryOfAnAppendThatAnotherClientTrimmedIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
-	without := open(t, srv.URL(), runtime.StreamConfig{})
+	without := open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true})
 	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
 		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, []evtlog.Field{evtlog.F("data", "1")})
 		return id, err
@@ -636,7 +636,7 @@ func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 	srv.Kill()
 	srv.Restart()
 
-	blind := open(t, srv.URL(), runtime.StreamConfig{})
+	blind := open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true})
 	next, stop := iter.Pull2(runtime.FollowPages(ctx, blind, kept))
 	defer stop()
 	_, err, _ := next()
@@ -678,7 +678,7 @@ func TestFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
 	writer := open(t, srv.URL(), cfg)
-	p := serve(t, srv.URL(), runtime.StreamConfig{ReadOnly: true})
+	p := serve(t, srv.URL(), runtime.StreamConfig{ReadOnly: true, ExternalArchive: true})
 	reached, _ := p.buffer(srv, writer)
 	f := startFollowing(t, p.Key("ada"))
 	f.want(put(t, writer, "ada"))

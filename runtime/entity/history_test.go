@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -208,7 +209,7 @@ func TestRedisDataLossDuringArchivingDoesNotForkHistory(t *testing.T) {
 	srv.Do("FLUSHALL")
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	p.Do(ctx, "ada", deposit(1)) // it waits for the archiver
+	p.Do(ctx, "ada", deposit(1)) // this event is undone when the first one reaches the archive
 	release()
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	p.do("ada", deposit(1))
@@ -245,6 +246,48 @@ func TestCommitResultsNeverDependOnUnarchivedRecords(t *testing.T) {
 	release()
 	b.wantDuplicate("ada", "r2", withdraw(1))
 	b.wantBalance("ada", 0)
+}
+
+// archiveLate stores the second event of the key "ada" in the archive only, like a write that was read
+// from Redis before a loss and arrives after the recovery. first is the ID of the first event.
+func archiveLate(t *testing.T, store archive.Archive, first evtlog.ID) {
+	t.Helper()
+	fields := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("seq", "2"), evtlog.F("type", "deposited"), evtlog.F("data", `{"Amount":10}`)}
+	_, err := store.Append(wait.Context(t), streamName, first, []evtlog.Record{{ID: first.Next(), Fields: fields}})
+	check(t, err)
+}
+
+func TestCommitStateIncludesALateArchiveWrite(t *testing.T) {
+	t.Parallel()
+	store := evtlogtest.NewArchive()
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit}, config{})
+	p.do("ada", deposit(1))
+	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
+	first, err := p.stream.Last(wait.Context(t))
+	check(t, err)
+	archiveLate(t, store, first)
+	p.wantBalance("ada", 11)
+}
+
+// The plain append survives the recovery, so the key's last ID does not reveal the undone event.
+func TestCommitStateDropsAnUndoneEventBeforeAPlainAppend(t *testing.T) {
+	t.Parallel()
+	store := &heldArchive{Archive: evtlogtest.NewArchive()}
+	srv, a, b := twoProcesses(t, runtime.StreamConfig{Archive: store, Durability: runtime.Commit}, config{})
+	a.do("ada", deposit(1))
+	check(t, a.stream.ArchiveAndTrim(wait.Context(t)))
+	first, err := a.stream.Last(wait.Context(t))
+	check(t, err)
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	held, release := store.hold(t)
+	defer release()
+	calls.Go(func() { a.Do(wait.Context(t), "ada", emit(deposited{100}, deposited{100})) })
+	wait.Receive(t, "the archiver", held)
+	srv.Do("XADD", a.stream.Name().Key(), "*", "key", "ada", "type", "deposited", "data", `{"Amount":1000}`)
+	calls.Go(func() { b.wantBalance("ada", 1011) })
+	wait.For(t, "the unarchived events to be applied", func() bool { return b.applied.Load() == 4 })
+	archiveLate(t, store.Archive, first)
 }
 
 func TestActiveKeyWorksWhileArchiveIsUnavailable(t *testing.T) {

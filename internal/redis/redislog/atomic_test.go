@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
@@ -84,4 +85,63 @@ func TestAppendsOfOneFlushKeepTheirOwnPreconditions(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantIDs(t, recordIDs(page), 1, 2, 3, 7)
+}
+
+// wantOutcomes sends an append once for each expected outcome, and returns the last reply.
+func wantOutcomes(t *testing.T, w *Writer, a *AtomicRequest, v Verification, outcomes ...Outcome) (reply AtomicReply) {
+	t.Helper()
+	for _, want := range outcomes {
+		w.AppendAtomic(a, v, evtid.ID{})
+		err := w.Flush()
+		if err != nil {
+			t.Fatal(err)
+		}
+		reply, err = w.ReceiveAtomic(a)
+		if err != nil || reply.Outcome != want {
+			t.Fatalf("got %s, %v; want %s", reply.Outcome, err, want)
+		}
+	}
+	return reply
+}
+
+func TestVerificationEndsWithItsEpoch(t *testing.T) {
+	t.Parallel()
+	_, l := realLog(t)
+	readyState(t, l)
+	w := writerOf(t, l)
+	a := &AtomicRequest{Precondition: evtlog.Precondition{IfLast: &evtid.ID{}}, Records: []evtlog.Record{{ID: at(1)}}}
+	old := wantOutcomes(t, w, a, Verification{}, Behind, Verify).Verification
+	if err := l.EndEpoch(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantOutcomes(t, w, a, old, Recovering)
+	readyState(t, l)
+	current := wantOutcomes(t, w, a, old, Behind, Verify).Verification
+	wantOutcomes(t, w, a, current, Written)
+}
+
+func TestUndoRevertsRecordsIdempotencyKeysAndProducers(t *testing.T) {
+	t.Parallel()
+	_, l := realLog(t)
+	state, w := readyState(t, l), writerOf(t, l)
+	batch := func(seq uint64, first, last evtid.ID) *AtomicRequest {
+		part := producer.Part{Producer: "p", At: producer.Position{Seq: seq}, Last: true}
+		if seq > 0 {
+			part.Expected = &part.At
+		}
+		a := &AtomicRequest{Part: &part, Window: time.Hour, Records: []evtlog.Record{{ID: first}, {ID: last}}}
+		a.IdempotencyKey = part.IdempotencyKey()
+		a.Tag = wire.NewIdempotencyTag("", a.IdempotencyKey, nil)
+		a.Tag.Producer, a.Tag.Next = "p", part.Next().String()
+		return a
+	}
+	wantOutcomes(t, w, batch(0, at(1), at(2)), Verification{}, Behind, Written)
+	wantOutcomes(t, w, batch(1, at(3), at(4)), Verification{}, Written)
+	wantOutcomes(t, w, batch(2, at(5), at(6)), Verification{}, Written)
+	state.Published = at(2)
+	if undone, err := l.Undo(t.Context(), state, at(2)); err != nil || undone.Records != 4 {
+		t.Fatalf("undid %+v, %v", undone, err)
+	}
+	wantOutcomes(t, w, batch(0, at(7), at(8)), Verification{}, Duplicate)
+	wantOutcomes(t, w, batch(1, at(7), at(8)), Verification{}, Written)
 }

@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/storage/block"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
@@ -232,5 +234,23 @@ func TestSelectEachKeepsOrderOfLargeBlocks(t *testing.T) {
 	}
 	if !same(got, want) {
 		t.Errorf("got %d records that differ from the %d of the key", len(got), len(want))
+	}
+}
+
+// The end of an atomic append is not marked, so plain records with the next IDs appear to belong to it.
+func TestPlainRecordsDoNotSplitTheAtomicAppendBeforeThem(t *testing.T) {
+	t.Parallel()
+	large := evtlog.Record{Fields: []evtlog.Field{evtlog.F("v", strings.Repeat("x", 400<<10))}}
+	manyFields := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("n", "")}, evtlog.MaxFields)}
+	records := append([]evtlog.Record{large, large}, slices.Repeat([]evtlog.Record{manyFields}, 50)...)
+	if err := wire.MintAtomic(new(evtid.Minter), time.Now().UnixMilli(), 0, records); err != nil {
+		t.Fatal(err)
+	}
+	blocks, err := block.Encode("q/s", evtid.ID{}, records)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := blocks[0].Check(); err != nil || blocks[0].Count < 2 {
+		t.Errorf("the first block contains %d records: %v", blocks[0].Count, err)
 	}
 }

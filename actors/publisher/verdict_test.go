@@ -26,10 +26,46 @@ func TestDecide(t *testing.T) {
 		{"archived as sent", evidence{Passed: true, Trimmed: true, Archive: same}, committed},
 		{"archived, but another record", evidence{Passed: true, Trimmed: true, Archive: different}, notWritten},
 		{"neither in Redis nor archived", evidence{Passed: true, Trimmed: true, Archive: missing}, notWritten},
+		{"fenced above the top", evidence{Fenced: true, Trimmed: true}, notWritten},
+		{"fenced in another epoch", evidence{Fenced: true, InTransit: true}, awaitWatermark},
+		{"absent above the top in another epoch", evidence{InTransit: true}, resend},
+		{"absent below the top in another epoch", evidence{Passed: true, InTransit: true}, awaitWatermark},
+		{"another record in another epoch", evidence{Found: true, Passed: true, InTransit: true}, awaitWatermark},
 		{"trimmed, and no archive", evidence{Passed: true, Trimmed: true, Archive: noArchive}, unknowable},
 	} {
 		if got := decide(tt.e); got != tt.want {
 			t.Errorf("%s: verdict %d, want %d", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestLookupIsProofOnlyInTheEpochOfTheSend(t *testing.T) {
+	t.Parallel()
+	older, id, newer := archivetest.ID(1), archivetest.ID(2), archivetest.ID(3)
+	type state = redislog.State
+	const ready = redislog.Ready
+	for name, tt := range map[string]struct {
+		state state
+		found bool
+		want  verdict
+	}{
+		"absent in the same epoch":                      {state{Phase: ready, Epoch: "sent"}, false, notWritten},
+		"absent in another epoch":                       {state{Phase: ready, Epoch: "later"}, false, awaitWatermark},
+		"absent before the recovery":                    {state{Phase: redislog.Checking}, false, awaitWatermark},
+		"absent where Redis equals the archive":         {state{Phase: ready, Epoch: "later", Published: newer}, false, notWritten},
+		"found above the watermark":                     {state{Phase: redislog.Missing}, true, committed},
+		"found below the watermark of a deleted stream": {state{Phase: redislog.Missing, Published: newer}, true, askArchive},
+		"found at the trim mark":                        {state{Phase: ready, Epoch: "later", Published: id, Trimmed: id}, true, askArchive},
+	} {
+		q := inquiry{
+			p: &Publisher{archivedLog: &redislog.Log{}}, appends: []sentAppend{(&record{id: id, epoch: "sent"}).sent()},
+			lookup: redislog.Lookup{First: older, Top: newer, Trimmed: tt.state.Trimmed, State: tt.state, Found: make([]evtlog.Record, 1)},
+		}
+		if tt.found {
+			q.lookup.Found[0].ID = id
+		}
+		if got := decide(q.evidence(0)); got != tt.want {
+			t.Errorf("%s: verdict %d, want %d", name, got, tt.want)
 		}
 	}
 }
