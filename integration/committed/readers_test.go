@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/operation"
@@ -28,36 +27,17 @@ import (
 func TestReadsEndAtTheWatermark(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)
-	expect := func(want ...evtlog.ID) {
-		t.Helper()
-		newest := want[len(want)-1]
-		for _, log := range []runtime.Log{b.Stream, b.Key(payee)} {
-			for _, w := range []evtlog.Window{{}, {Reverse: true}, {To: evtid.Max}, {To: evtid.Max, Reverse: true}} {
-				var got []evtlog.ID
-				for r, err := range log.Read(t.Context(), w) {
-					b.check(err)
-					got = append(got, r.ID)
-				}
-				if w.Reverse {
-					slices.Reverse(got)
-				}
-				if !slices.Equal(got, want) {
-					t.Errorf("%T.Read(%+v) returned %v, want %v", log, w, got, want)
-				}
-			}
-			if last, err := log.Last(t.Context()); last != newest {
-				t.Errorf("%T.Last returned %v, %v, want %v", log, last, err, newest)
-			}
-		}
-		if end, err := b.Admin().End(t.Context()); end != newest {
-			t.Errorf("End returned %v, %v, want %v", end, err, newest)
-		}
-	}
+	readers := []*runtime.Stream{b.Stream, b.openReader(b.archive), b.openReader(nil)}
 	id, result := b.stall(t.Context(), b.pay)
-	expect(b.first)
+	for _, s := range readers {
+		b.expectVisible(s, b.first)
+	}
 	b.archive.outcome <- nil
 	b.check(wait.Receive(t, "the result", result))
-	expect(b.first, id)
+	b.expectVisible(readers[0], b.first, id)
+	b.expectVisible(readers[1], b.first, id)
+	b.archivedPayments() // a reader without the archive needs the published watermark
+	b.expectVisible(readers[2], b.first, id)
 }
 
 func TestHTTPExposesOnlyArchivedRecords(t *testing.T) {
@@ -109,17 +89,11 @@ func TestFollowersReceiveExactlyTheArchivedRecords(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := openBank(t)
-			var followers []chan evtlog.ID
+			other := b.openReader(b.archive)
+			var followers []<-chan evtlog.ID
 			follow := func() {
-				for _, log := range []runtime.Log{b.Stream, b.Key(payee)} {
-					ids := make(chan evtlog.ID, 100)
-					go func() {
-						for r := range log.Follow(t.Context(), evtlog.ID{}) {
-							ids <- r.ID // zero after an error
-						}
-					}()
-					wait.Receive(t, "the first record", ids)
-					followers = append(followers, ids)
+				for _, log := range []runtime.Log{b.Stream, b.Key(payee), other} {
+					followers = append(followers, b.followIDs(log))
 				}
 			}
 			follow()

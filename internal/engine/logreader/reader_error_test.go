@@ -42,7 +42,7 @@ func TestErrorEndsReadAtItsPosition(t *testing.T) {
 		"page above archive":  {window: evtlog.Window{}, live: fail(archivetest.BeforeRange, 2), want: "a1 a2 a3"},
 		"last page":           {window: evtlog.Window{}, live: fail(archivetest.BeforeRange, 3), want: "a1 a2 a3 l4 l5"},
 		"page downwards":      {window: evtlog.Window{Reverse: true}, live: fail(archivetest.BeforeReverse, 2), want: "l6 l5"},
-		"watermark downwards": {window: evtlog.Window{Reverse: true}, live: fail(archivetest.BeforePublished, 1), want: "l6 l5 l4"},
+		"watermark downwards": {window: evtlog.Window{Reverse: true}, live: fail(archivetest.BeforePublished, 2), want: "l6 l5"},
 		"archive downwards":   {window: evtlog.Window{Reverse: true}, arch: fail(archivetest.BeforeRecord, 2), want: "l6 l5 l4 a3"},
 	}
 	for name, tt := range tests {

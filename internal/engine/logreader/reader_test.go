@@ -283,7 +283,7 @@ func TestReadWhileWatermarkAdvances(t *testing.T) {
 		"backward, before the first page":        {evtlog.Window{Reverse: true}, archivetest.BeforeReverse, 1, "l6 l5 a4 a3 a2 a1"},
 		"backward, before the second page":       {evtlog.Window{Reverse: true}, archivetest.BeforeReverse, 2, "l6 l5 a4 a3 a2 a1"},
 		"backward, before the third page":        {evtlog.Window{Reverse: true}, archivetest.BeforeReverse, 3, "l6 l5 l4 l3 a2 a1"},
-		"backward, before the watermark is read": {evtlog.Window{Reverse: true}, archivetest.BeforePublished, 1, "l6 l5 l4 l3 l2 l1"},
+		"backward, before the watermark is read": {evtlog.Window{Reverse: true}, archivetest.BeforePublished, 2, "l6 l5 a4 a3 a2 a1"},
 		"backward with a bound in the middle":    {evtlog.Window{To: number(5), After: number(1), Reverse: true}, archivetest.BeforeReverse, 2, "l5 l4 a3 a2"},
 	}
 	for name, tt := range tests {
@@ -352,7 +352,7 @@ func TestWithoutPublishedWatermarkTheArchiveIsAsked(t *testing.T) {
 		got, err := numbers(w.reader(2).Read(t.Context(), evtlog.Window{Reverse: reverse}))
 		want := "a1 a2 a3 l4 l5"
 		if reverse {
-			want = "l5 l4 a3 a2 a1"
+			want = "l5 l4 l3 a2 a1"
 		}
 		if err != nil || got != want || asked != 1 {
 			t.Errorf("reverse %t: got %q, %v, asked %d times; want %q", reverse, got, err, asked, want)
