@@ -22,6 +22,7 @@ streams:
     # idempotency_window: 5m # how long an Idempotency-Key is remembered
     # strict: true # if another writer appends first, reply 409 instead of retrying with a new ID
     # read_only: true # only serve reads, and leave appending and trimming to another program
+    # external_archive: true # for a server without an archive: another process archives and trims the stream
   # - name: hooks/* # a pattern; a matching stream is created by its first append or PUT
 # max_streams: 1000 # at this limit, requests can no longer create streams that match a pattern
 

@@ -10,7 +10,17 @@ tests:
         values: 0+120x20
       - series: evtlog_history_failing{instance="a",stream="cm/feed"}
         values: 1+0x20
+      - series: evtlog_stream_recovering{instance="a",stream="cm/feed"}
+        values: 1 0 1+0x10
     alert_rule_test:
+      - {eval_time: 3m, alertname: EvtlogRecoveryStuck}
+      - eval_time: 5m
+        alertname: EvtlogRecoveryStuck
+        exp_alerts:
+          - exp_labels: {severity: page, stream: cm/feed}
+            exp_annotations:
+              summary: "Stream cm/feed is waiting for recovery"
+              description: "Reads, consumers and atomic appends are blocked until Redis has been compared with the archive. Run evtlog doctor to see what the stream is waiting for."
       - eval_time: 16m
         alertname: EvtlogHistoryFailing
         exp_alerts:

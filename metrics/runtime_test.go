@@ -312,3 +312,35 @@ func TestScrapeDuringOutageDoesNotBlockOrLoseSeries(t *testing.T) {
 	redis.Restart()
 	until("evtlog_tier_up{redis}", func(up float64) bool { return up == 1 })
 }
+
+func TestRecoveryMetrics(t *testing.T) {
+	t.Parallel()
+	redis, store := redistest.Start(t), archivetest.NewMemory()
+	rt, err := runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: redis.URL()}, Archive: store})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rt.Stop(t.Context())
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(metrics.New(rt))
+	feed := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Durability: runtime.Commit})
+	if _, err := feed.Append(t.Context(), evtlog.F("n", "1")); err != nil {
+		t.Fatal(err)
+	}
+	await := func(waiting, matched, restored float64) {
+		t.Helper()
+		wait.For(t, fmt.Sprintf("%v waiting, %v matched and %v restored", waiting, matched, restored), func() bool {
+			got := scrape(t, registry)
+			return got["evtlog_stream_recovering{cm/feed}"] == waiting &&
+				got["evtlog_recoveries_total{matched,cm/feed}"] == matched && got["evtlog_recoveries_total{restored,cm/feed}"] == restored
+		})
+	}
+	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is down") })
+	redis.Do("FLUSHALL")
+	await(1, 0, 0)
+	store.SetHook(nil)
+	await(0, 0, 1)
+	redis.Do("HDEL", feed.Name().Prefix()+"epoch", "server") // ends the epoch, as a restart would
+	evtlogtest.Records(t, feed)
+	await(0, 1, 1)
+}

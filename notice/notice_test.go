@@ -9,8 +9,8 @@ import (
 )
 
 func TestStateNames(t *testing.T) {
-	got := fmt.Sprint(notice.Starting, notice.Ready, notice.Degraded, notice.Failed, notice.Stopped, notice.State(99))
-	if want := "starting ready degraded failed stopped state(99)"; got != want {
+	got := fmt.Sprint(notice.Starting, notice.Ready, notice.Recovering, notice.Degraded, notice.Failed, notice.Stopped, notice.State(99))
+	if want := "starting ready recovering degraded failed stopped state(99)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

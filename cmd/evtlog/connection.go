@@ -141,6 +141,9 @@ func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*r
 			return err
 		}
 		s, err := operation.OpenAsStored(ctx, rt, runtime.StreamConfig{Name: name})
+		if rejected, ok := errors.AsType[*evtlog.ConfigError](err); ok && rejected.Field == "Archive" {
+			return usageError(fmt.Errorf("cannot append to %s directly in Redis: the stream has commit durability; use --server or --data", name))
+		}
 		if err != nil {
 			return err
 		}

@@ -46,7 +46,7 @@ func Example_monitoringEndpoints() {
 	mux.Handle("/console/", http.StripPrefix("/console", pages))
 	mux.HandleFunc("/readyz", func(w http.ResponseWriter, _ *http.Request) {
 		state := rt.Health().State
-		if state != notice.Ready && state != notice.Degraded {
+		if state != notice.Ready && state != notice.Recovering && state != notice.Degraded {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		fmt.Fprintln(w, state)

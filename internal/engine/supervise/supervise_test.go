@@ -3,6 +3,7 @@ package supervise_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"go.uber.org/goleak"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -174,5 +176,34 @@ func TestAFailingComponentIsRestartedAndRecovers(t *testing.T) {
 	}
 	if n, _ := find(s, "b/c"); n.Restarts != 3 || !errors.Is(n.Err, errBoom) {
 		t.Errorf("node: %+v", n)
+	}
+}
+
+func TestOnlyABlockedRecoveryIsAWarning(t *testing.T) {
+	var j journal
+	var log strings.Builder
+	s := supervise.NewSystem(supervise.Config{Observer: j.observe, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	defer mustStop(t, s)
+	blocked := &supervise.BlockedRecoveryError{Fault: errBoom}
+	reported := make(chan struct{})
+	if err := s.Start(wait.Context(t), spec("a", func(ctx context.Context, ready func()) error {
+		ready()
+		for _, err := range []error{evtlog.ErrRecovering, nil, evtlog.ErrRecovering, blocked, evtlog.ErrRecovering, blocked, nil} {
+			report(ctx, err)
+		}
+		close(reported)
+		<-ctx.Done()
+		return ctx.Err()
+	})); err != nil {
+		t.Fatal(err)
+	}
+	wait.Receive(t, "the reports", reported)
+	want := []notice.State{notice.Starting, notice.Ready, notice.Recovering, notice.Ready, notice.Recovering, notice.Ready}
+	if got := j.states("a"); !slices.Equal(got, want) {
+		t.Errorf("states: %v", got)
+	}
+	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
+	if len(lines) != 2 || !strings.Contains(lines[0], `WARN msg="component recovering"`) || !strings.Contains(lines[1], `INFO msg="component ready"`) {
+		t.Errorf("want one line for the fault and one for its end:\n%s", &log)
 	}
 }

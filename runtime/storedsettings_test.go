@@ -1,0 +1,66 @@
+package runtime_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestOpenDoesNotWaitForASilentArchiveOncePerStream(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	rt := evtlogtest.Start(t, runtime.Config{Archive: store, Logger: slog.New(slog.DiscardHandler)})
+	known := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/known"})
+	if err := errors.Join(known.Admin().Create(t.Context()), known.Close(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	repaired := make(chan struct{})
+	defer close(repaired)
+	store.SetHook(func(ctx context.Context, _ archivetest.Step) error {
+		select {
+		case <-repaired:
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	})
+	ctx := wait.Context(t)
+	for i := range 2 * int(wait.Timeout/time.Second) { // too many to wait a second for each
+		if _, err := rt.Open(ctx, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprint("q/s", i)), Expire: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := rt.Open(ctx, runtime.StreamConfig{Name: "q/known", Durability: runtime.Commit}); !errors.As(err, new(*evtlog.ConfigError)) {
+		t.Errorf("a writer that contradicts the settings in Redis got %v", err)
+	}
+}
+
+func TestChangeSettingsNeedsAReadOnlyStreamWithItsArchive(t *testing.T) {
+	t.Parallel()
+	rt, store := evtlogtest.Start(t, runtime.Config{}), archivetest.NewMemory()
+	s := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/s", ReadOnly: true, Archive: store})
+	for _, unsuitable := range []*runtime.Stream{
+		s.Dead(),
+		evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/writer", Archive: store}),
+		evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/unarchived", ReadOnly: true}),
+	} {
+		if err := unsuitable.Admin().ChangeSettings(t.Context(), runtime.Settings{}); !errors.As(err, new(*evtlog.ConfigError)) {
+			t.Errorf("%s: %v", unsuitable.Name(), err)
+		}
+	}
+	if err := s.Admin().ChangeSettings(t.Context(), runtime.Settings{Commit: true}); err != nil {
+		t.Fatal(err)
+	}
+	got, err := s.Admin().Settings(t.Context())
+	if want := (runtime.Settings{Commit: true, IdempotencyWindow: 5 * time.Minute}); got != want {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
+	}
+}
