@@ -244,9 +244,11 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// A publisher reads the archive when it connects, so during an outage it connects only for its first append.
+	startIdle := s.activity.IsEmpty() || s.archive != nil && s.rt.verifications.isSkipped()
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
-			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsEmpty(), Memory: s.publisherBudget(),
+			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: startIdle, Memory: s.publisherBudget(),
 			OnCommit: s.onCommit, AwaitArchive: s.publisherArchiveWait(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})

@@ -17,8 +17,13 @@ var errStepSkipped = errors.New("skipped because the archive recently failed to 
 // thousands of streams. The zero value is ready to use, and is safe for concurrent use.
 type optionalStep struct{ timedOutAt atomic.Pointer[time.Time] }
 
+func (o *optionalStep) isSkipped() bool {
+	at := o.timedOutAt.Load()
+	return at != nil && time.Since(*at) < skipAfterTimeout
+}
+
 func (o *optionalStep) run(ctx context.Context, timeout time.Duration, step func(context.Context) error) error {
-	if at := o.timedOutAt.Load(); at != nil && time.Since(*at) < skipAfterTimeout {
+	if o.isSkipped() {
 		return errStepSkipped
 	}
 	began := time.Now()

@@ -168,11 +168,7 @@ func (c Checkup) checkStreams(ctx context.Context, subject Subject, rt *runtime.
 	}
 	for _, name := range names {
 		err := sys.Visit(ctx, name, func(s *runtime.Stream) error {
-			if d, usable := subject.checkRecovery(ctx, s, faults[name]); !usable {
-				list = append(list, d) // the other checks would run the recovery, or wait for it
-				return nil
-			}
-			found, err := checkStream(ctx, sys, s, name == c.Stream)
+			found, err := subject.checkUnlessWaiting(ctx, s, faults[name], name == c.Stream)
 			list = append(list, found...)
 			if err != nil {
 				return err

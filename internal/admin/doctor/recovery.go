@@ -28,36 +28,36 @@ func recoveryFaults(health runtime.Health) map[evtlog.StreamName]error {
 	return faults
 }
 
-// checkRecovery returns a diagnosis unless the stream is usable. fault is the stream's entry in
-// recoveryFaults. The check changes nothing.
-func (s Subject) checkRecovery(ctx context.Context, stream *runtime.Stream, fault error) (d Diagnosis, usable bool) {
-	name := stream.Name().String()
+// checkUnlessWaiting calls checkStream, unless that would run a recovery or wait for one. For such a
+// stream, it reports what the stream is waiting for. fault is the stream's entry in recoveryFaults.
+func (s Subject) checkUnlessWaiting(ctx context.Context, stream *runtime.Stream, fault error, required bool) ([]Diagnosis, error) {
 	status, err := bridge.RecoveryStatus(ctx, stream)
 	if err != nil {
-		return failedWith("stream "+name, err), false
+		return nil, err
 	}
-	if status.Reason != "" && status.Fault == nil {
+	isWaiting := status.Reason != ""
+	if isWaiting && status.Fault == nil {
 		status.Fault = fault
 	}
-	if s.Redis.URL == redislog.InProcessURL && status.Fault == nil { // this Redis loads each stream on first use
-		return Diagnosis{}, true
+	loadsOnFirstUse := s.Redis.URL == redislog.InProcessURL
+	if status.Fault != nil || isWaiting && !loadsOnFirstUse {
+		return []Diagnosis{diagnoseRecovery(stream.Name().String(), status)}, nil
 	}
-	return diagnoseRecovery(name, status)
+	return checkStream(ctx, s.System, stream, required)
 }
 
-func diagnoseRecovery(name string, s recovery.Status) (d Diagnosis, usable bool) {
+// diagnoseRecovery evaluates a stream that is waiting, or whose archive has a fault.
+func diagnoseRecovery(name string, s recovery.Status) Diagnosis {
 	check := "recovery " + name
 	switch {
-	case s.Reason == "" && s.Fault == nil:
-		return Diagnosis{}, true
 	case s.Reason == "":
-		return failedWith("archived "+name, s.Fault), false
+		return failedWith("archived "+name, s.Fault)
 	case s.Fault != nil:
-		return failedWith(check, fmt.Errorf("the stream needs recovery (%s), which is blocked: %w", s.Reason, s.Fault)), false
+		return failedWith(check, fmt.Errorf("the stream needs recovery (%s), which is blocked: %w", s.Reason, s.Fault))
 	}
 	return Diagnosis{
 		Check: check, State: Warning,
 		Detail: fmt.Sprintf("the stream needs recovery (%s), and is waiting for a process that has the archive", s.Reason),
 		Next:   "check that the archive is available, and that a server or program has opened the stream for writing with it",
-	}, false
+	}
 }
