@@ -81,6 +81,8 @@ type system struct {
 	log *runtime.Stream
 	// local is the archive without the bucket, and store is the archive with the bucket.
 	local, store archive.Archive
+	// slow lies between store and local.
+	slow slowArchive
 	// accounts are the entities, if the job has them.
 	accounts *entity.Entities[account, posting]
 	// http is the address at which this process serves its streams, if it has the archive.
@@ -106,7 +108,7 @@ func openArchive(where string) (archive.Archive, io.Closer, error) {
 
 // openSystem starts the runtime that a job describes. In a directory plan, the directory's archive replaces local.
 func openSystem(ctx context.Context, j job, local archive.Archive, handle handler, observe func(entry)) (s *system, err error) {
-	s = &system{http: j.HTTP, local: local}
+	s = &system{http: j.HTTP, local: local, slow: slowArchive{observe: observe}}
 	cfg := runtime.Config{Redis: runtime.Redis{CommandTimeout: 2 * time.Second}, Observer: func(e notice.Notice) { observe(eventEntry(e)) }}
 	if j.Dir == "" {
 		cfg.Redis.URL = j.Redis
@@ -132,7 +134,11 @@ func openSystem(ctx context.Context, j job, local archive.Archive, handle handle
 // openStreams opens the streams of a job, and starts its consumers.
 func (s *system) openStreams(ctx context.Context, j job, handle handler) (err error) {
 	var cfg fixture.Process
-	store := s.local
+	var store archive.Archive
+	if s.local != nil {
+		s.slow.Archive = s.local
+		store = &s.slow
+	}
 	if bugEnabled("early-mark") && store != nil {
 		store = &earlyArchive{Archive: store}
 	}
@@ -167,6 +173,7 @@ func (s *system) stream(name string) *runtime.Stream { return s.rt.Stream(nameOf
 
 func streamConfig(j job, stream string, store archive.Archive) runtime.StreamConfig {
 	cfg := runtime.StreamConfig{Name: nameOf(stream), Archive: store, ReadOnly: j.Writers == 0}
+	cfg.ExternalArchive = store == nil && stream != plainStream
 	if (stream == keyedStream || stream == ledgerStream) && j.Writers > 0 {
 		cfg.IdempotencyWindow = 2 * time.Hour // by the clock of Redis, which jumps by an hour
 	}
@@ -180,8 +187,8 @@ func streamConfig(j job, stream string, store archive.Archive) runtime.StreamCon
 		cfg.Retention = evtlog.KeepLast(1_000_000)
 	}
 	switch {
-	case j.Dir != "" && j.commits(stream): // Commit is the default
-	case j.commits(stream):
+	case j.Dir != "" && j.Commit: // Commit is the default
+	case j.Commit:
 		cfg.Durability = runtime.Commit
 	case j.Dir != "", j.ArchiveBatch > 0 && stream != privateStream:
 		cfg.Durability = runtime.Batch(j.ArchiveBatch)
@@ -218,16 +225,12 @@ func eventEntry(e notice.Notice) entry {
 	switch e := e.(type) {
 	case notice.Lost:
 		return entry{What: lost, Stream: streamOf(e.Stream), Group: e.Group, After: e.After, To: e.To, Uncertain: e.Uncertain, Text: e.Reason}
-	case notice.Rewound:
-		return entry{What: rewound, Stream: streamOf(e.Stream), After: e.After, To: e.To}
+	case notice.Recovered:
+		return entry{What: recovered, Stream: streamOf(e.Stream), Began: now() - e.Took.Microseconds(), To: e.Watermark, Diverged: e.Diverged, Count: e.Undone}
 	case notice.Archived:
 		return entry{What: archivedBatch, Stream: streamOf(e.Stream), After: e.After, To: e.To}
 	case notice.Trimmed:
 		return entry{What: trims, Stream: streamOf(e.Stream), To: e.Through, Count: int(e.Removed)}
-	case notice.GroupRestored:
-		return entry{What: groupRestored, Stream: streamOf(e.Stream), Group: e.Group, After: e.After}
-	case notice.GroupRecreated:
-		return entry{What: recreated, Stream: streamOf(e.Stream), Group: e.Group, After: e.At}
 	case notice.GroupStartedAtEnd:
 		return entry{What: startedAtEnd, Group: e.Group, To: e.After}
 	}
@@ -392,23 +395,28 @@ func (s *system) read(ctx context.Context, e entry) ([]record, error) {
 	if e.To != lastID {
 		window.To = e.To
 	}
-	remote, err := overHTTP(s.http, e.Stream, e.Key)
-	if err != nil {
-		return nil, err
-	}
 	switch e.Way {
-	case byGet:
-		return gather(remote.Read(ctx, window), toRecord)
+	case byGet, byLongPoll:
+		return s.readOverHTTP(ctx, e, window)
 	case byFollow:
 		return firstPage(runtime.FollowPages(ctx, s.stream(e.Stream), e.After))
-	case byLongPoll:
-		return firstPage(remote.FollowPages(ctx, e.After))
 	}
 	records, err := gather(s.logOf(e.Stream, e.Key).Read(ctx, window), toRecord)
 	if window.Reverse {
 		slices.Reverse(records)
 	}
 	return records, err
+}
+
+func (s *system) readOverHTTP(ctx context.Context, e entry, window evtlog.Window) ([]record, error) {
+	remote, err := overHTTP(s.http, e.Stream, e.Key)
+	if err != nil {
+		return nil, err
+	}
+	if e.Way == byLongPoll {
+		return firstPage(remote.FollowPages(ctx, e.After))
+	}
+	return gather(remote.Read(ctx, window), toRecord)
 }
 
 // gapEnd returns the end of the gap that an error names, or the zero id.

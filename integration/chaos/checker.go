@@ -22,7 +22,9 @@ type violation struct {
 // facts is the history of one stream, indexed for the rules.
 type facts struct {
 	*timeline
-	stream  string
+	stream string
+	// commit is true if the stream has Commit durability, which applies to its readers in all processes.
+	commit  bool
 	entries []entry
 	// own are the entries about this stream.
 	own []*entry
@@ -38,9 +40,15 @@ type facts struct {
 	// replies are the last replies to each append, in the order of their replies.
 	replies []entry
 	faults  []entry
-	losses  []entry
-	rewinds []entry
-	marks   []entry
+	// dataLosses are the faults in which Redis may have lost data. exceptionCauses is empty with Commit.
+	// exceptions.go explains which rules may use them.
+	dataLosses, exceptionCauses []entry
+	// losses are the loss reports, and rollbacks are the recoveries that found Redis diverged.
+	losses, rollbacks []entry
+	// marks are the observations of the archive's watermark, in the order of their beginnings.
+	marks []entry
+	// erasedKeys contains the keys whose erasure has begun.
+	erasedKeys map[string]bool
 	// positions contains the observations of each group's archived position, oldest first.
 	positions map[string][]entry
 	// health is what each process said last.
@@ -154,6 +162,7 @@ func indexHistory(entries []entry) *facts {
 func factsOf(stream string, entries []entry, t *timeline) *facts {
 	f := &facts{timeline: t, stream: stream, entries: entries, idsByBody: map[string][]id{}, bodyByID: map[id]string{}, deliveries: map[string]map[id][]entry{}, health: map[string]entry{}}
 	f.requests, f.positions = map[string]entry{}, map[string][]entry{}
+	f.erasedKeys = map[string]bool{}
 	records := map[id]record{}
 	for i := range entries {
 		if entries[i].Stream == stream {
@@ -171,8 +180,8 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 			f.faults = append(f.faults, e)
 		case lost:
 			f.losses = append(f.losses, e)
-		case rewound:
-			f.rewinds = append(f.rewinds, e)
+		case erasing:
+			f.erasedKeys[e.Key] = true
 		case marked:
 			f.marks = append(f.marks, e)
 		case positioned:
@@ -200,6 +209,8 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 			f.requests[e.Body] = e
 		}
 	}
+	f.indexDataLosses()
+	slices.SortFunc(f.marks, func(a, b entry) int { return cmp.Compare(a.Began, b.Began) })
 	f.payloads = payloadsOf(f.requests)
 	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.bodyByID {
@@ -208,6 +219,13 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 	}
 	slices.SortFunc(f.log, func(a, b record) int { return a.ID.Compare(b.ID) })
 	return f
+}
+
+func (f *facts) indexDataLosses() {
+	f.commit = f.stream != plainStream && len(f.workers(func(j job) bool { return j.Commit })) > 0
+	f.dataLosses = slices.DeleteFunc(slices.Clone(f.faults), func(e entry) bool { return e.Since == 0 })
+	f.rollbacks = slices.DeleteFunc(f.all(recovered), func(e entry) bool { return !e.Diverged })
+	f.exceptionCauses = f.findExceptionCauses()
 }
 
 // all returns the entries of this stream about some topics.
@@ -237,28 +255,6 @@ func (f *facts) between(after, to id) []record {
 	}
 	from := search(after)
 	return f.log[from:max(from, search(to))]
-}
-
-// mayBeLost reports whether any fault may have taken the record of an append.
-func (f *facts) mayBeLost(e entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool { return f.mayLose(fault, e) })
-}
-
-// mayLose reports whether a fault may have undone an append in Redis while its record was not archived.
-func (f *facts) mayLose(fault, e entry) bool {
-	return fault.mayUndo(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began) && !f.survivesAnyFault(e)
-}
-
-// survivesAnyFault reports whether a data directory acknowledged an append with Commit durability.
-func (f *facts) survivesAnyFault(e entry) bool { return f.onDirectory && f.committed(e) }
-
-// mayUndo reports whether the fault e may have made Redis lose the record at, which call wrote. It
-// is false if the fault began after moment.
-func (e entry) mayUndo(call entry, at id, moment int64) bool {
-	if call.Ended <= e.SafeUntil {
-		return false
-	}
-	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began <= moment && (e.To.IsZero() || !e.To.Less(at))
 }
 
 // appendOf returns the append that wrote r. If the writer exited before it could record the append,
@@ -293,13 +289,13 @@ func (f *facts) excerpt(v violation) []entry {
 	first := v.at
 	for _, e := range f.entries {
 		if about(e) {
-			first = min(first, cmp.Or(e.Began, e.Ended))
+			first = min(first, e.start())
 		}
 	}
 	const margin = 2 * second
 	for _, e := range f.entries {
-		inTime := e.Ended >= first-margin && cmp.Or(e.Began, e.Ended) <= v.at+margin
-		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == rewound || e.What == died || e.What == exited) {
+		inTime := e.Ended >= first-margin && e.start() <= v.at+margin
+		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == recovered || e.What == died || e.What == exited) {
 			e.Records = nil
 			told = append(told, e)
 		}

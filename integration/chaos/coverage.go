@@ -59,6 +59,7 @@ func coverageOf(f *facts) coverage {
 		if fault.Reply == damagingSnapshots {
 			c["snapshots_damaged"] += fault.Count
 		}
+		count("overlapping_faults", slices.ContainsFunc(f.faults, func(other entry) bool { return other.Began < fault.Began && fault.Began < other.Ended }))
 		count("wiped_nodes", fault.Reply == wiping)
 		count("bucket_outages", fault.Body == theBucket)
 		position, _ := f.positionBefore(newGroup, fault.Began)
@@ -71,7 +72,7 @@ func coverageOf(f *facts) coverage {
 			count("lost_and_reported", e.Reply == ok && f.complete && stream.reportedByWriter(e))
 		}
 		for _, e := range stream.replies {
-			count("committed", stream.committed(e))
+			count("committed", stream.commit && e.Reply == ok)
 		}
 		for _, e := range stream.all(uploaded) {
 			c["uploaded"] += len(e.Records)
@@ -83,7 +84,35 @@ func coverageOf(f *facts) coverage {
 			}
 		}
 	}
+	for _, stream := range archivedStreams {
+		c.addRecoveries(f.of(stream))
+	}
 	return c
+}
+
+func (c coverage) addRecoveries(f *facts) {
+	c["recoveries"] += len(f.all(recovered))
+	c["rollbacks"] += len(f.rollbacks)
+	for _, e := range f.rollbacks {
+		c["undone"] += e.Count
+	}
+	c["late_writes_after_wipe"] += f.lateWrites(slowAcrossWipe)
+	c["late_writes_after_failover"] += f.lateWrites(slowAcrossFailover)
+	c["reads_without_archive"] += len(slices.DeleteFunc(f.all(windowed), func(e entry) bool { return f.hasArchive(e.By) || len(e.Records) == 0 }))
+}
+
+// lateWrites counts the batches that were read before a recovery, and that the archive accepted after
+// that recovery had finished. kind is the name of the fault that held them.
+func (f *facts) lateWrites(kind string) (n int) {
+	recoveries := f.all(recovered)
+	for _, write := range f.all(writeReleased) {
+		fault, _ := f.lastLoss(write.Began)
+		whileHeld := func(r entry) bool { return write.Began < r.Began && r.Ended < fault.Ended }
+		if write.Reply == ok && fault.Reply == kind && slices.ContainsFunc(recoveries, whileHeld) {
+			n++
+		}
+	}
+	return n
 }
 
 // evicted counts the records that left the in-process Redis long before their retention required it.
@@ -136,4 +165,9 @@ func (s *runner) snapshots() (count int) {
 		count += bytes.Count(log, []byte(snapshotLine))
 	}
 	return count
+}
+
+// wipes reports whether Redis loses all its keys in a fault.
+func (e entry) wipes() bool {
+	return e.Since == everything && e.Reply != deleting && e.Reply != trimming
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -26,7 +27,15 @@ type fault struct {
 	do func(context.Context, *runner, *entry) error
 }
 
-var faults = []fault{
+// faults are the general faults. Those that are listed here never overlap with another fault.
+var faults = slices.Concat(companionFaults, redisFaults, []fault{
+	{"restart a process while Redis is full", hasServer, restartWhileFull},
+	{"damage an archive node's files", hasNodes, damageNode},
+	{damagingSnapshots, hasDirectory, damageSnapshots},
+})
+
+// companionFaults leave Redis alone, so they can run concurrently with one of redisFaults.
+var companionFaults = []fault{
 	{"kill a process", nil, killProcess},
 	{"freeze a process", nil, freezeProcess},
 	{"cut connections", hasServer, network(time.Second, cutConnections)},
@@ -36,6 +45,12 @@ var faults = []fault{
 	{"half-open connections", hasServer, network(5*time.Second, silence)},
 	{"connections that pass on a few bytes at a time", hasServer, network(3*time.Second, trickle)},
 	{"slow connections", hasServer, network(3*time.Second, delay)},
+	{"cut off an archive node", hasNodes, isolateNode},
+	{"a full disk under the archive", hasDisk, fillDisk},
+}
+
+// redisFaults affect only Redis, and do not wait for any other process.
+var redisFaults = []fault{
 	{"freeze Redis", hasServer, freezeRedis},
 	{killingRedis, hasServer, killRedis},
 	{"Redis returns as it was", keepsFiles, returnOlder},
@@ -43,14 +58,9 @@ var faults = []fault{
 	{deleting, hasServer, deleteStream},
 	{"FLUSHALL", hasServer, flushAll},
 	{"Redis at its memory limit", hasServer, memoryLimit},
-	{"restart a process while Redis is full", hasServer, restartWhileFull},
 	{"logins are rejected", hasServer, rejectLogins},
-	{trimming, hasServer, foreignTrim},
+	{trimming, allowsTrims, foreignTrim},
 	{"delete the index of keys and the scripts", hasServer, dropDerived},
-	{"cut off an archive node", hasNodes, isolateNode},
-	{"damage an archive node's files", hasNodes, damageNode},
-	{"a full disk under the archive", hasDisk, fillDisk},
-	{damagingSnapshots, hasDirectory, damageSnapshots},
 	{clockJump, hasClock, shiftClock},
 }
 
@@ -94,6 +104,9 @@ func hasNodes(s setup) bool   { return s.cluster }
 func hasDisk(s setup) bool    { return s.mounts }
 func hasClock(s setup) bool   { return s.movesClock && hasServer(s) }
 func keepsFiles(s setup) bool { return s.persistence != "memory" && hasServer(s) }
+
+// allowsTrims is false with Commit, whose guarantee excludes trims by other Redis clients.
+func allowsTrims(s setup) bool { return hasServer(s) && !s.commit }
 
 // randomDuration returns a duration in the range [least, most).
 func (s *runner) randomDuration(least, most time.Duration) time.Duration {
@@ -188,7 +201,7 @@ var survives = map[string]func(*runner) int64{
 // everything is the value of Since if Redis has lost all records.
 const everything = 1
 
-// restartRedis starts Redis with up, and records its watermarks before any worker can connect.
+// restartRedis starts Redis with up, and then lets the workers connect to it.
 func (s *runner) restartRedis(ctx context.Context, up func(context.Context) error) error {
 	for _, w := range s.workers {
 		w.proxy.Refuse(true)
@@ -200,17 +213,7 @@ func (s *runner) restartRedis(ctx context.Context, up func(context.Context) erro
 			w.proxy.Heal()
 		}
 	}()
-	if err := up(ctx); err != nil {
-		return err
-	}
-	for _, stream := range archivedStreams {
-		published, err := publishedMark(ctx, s.redis.url(), stream)
-		if err != nil {
-			return err
-		}
-		s.history.add(entry{Ended: now(), By: "chaos", What: restored, Stream: stream, To: published})
-	}
-	return nil
+	return up(ctx)
 }
 
 // returnOlder restarts Redis with older files: a snapshot, or a truncated append-only file.
@@ -239,28 +242,41 @@ func (s *runner) rollBackRedis(e *entry, meanwhile func()) error {
 
 // failOver promotes a replica that lacks the newest records.
 func failOver(ctx context.Context, s *runner, e *entry) error {
+	replica, err := s.startReplica(ctx, e)
+	if err != nil {
+		return err
+	}
+	replica.freeze(ctx, s.randomDuration(0, 2*time.Second))
+	return s.promote(ctx, replica)
+}
+
+// startReplica returns a replica that has all records from before e.Since, which it sets.
+func (s *runner) startReplica(ctx context.Context, e *entry) (*redisServer, error) {
 	_, port, _ := net.SplitHostPort(s.redis.addr)
 	s.replicas++
 	replica, err := s.newRedis(ctx, fmt.Sprintf("redis-%d", s.replicas))
 	if err != nil {
-		return err
+		return nil, err
 	}
+	e.Since = now()
 	if _, err := redisDo(ctx, replica.url(), "REPLICAOF", "127.0.0.1", port); err != nil {
-		return err
+		return nil, err
 	}
-	if err := until(ctx, 20*time.Second, "the replica is in step", func() bool {
+	return replica, until(ctx, 20*time.Second, "the replica is in step", func() bool {
 		return info(ctx, replica.url(), "master_link_status") == "up"
-	}); err != nil {
-		return err
-	}
-	e.Since = now() - time.Second.Microseconds() // the replica may lag a little even before
-	replica.freeze(ctx, s.randomDuration(0, 2*time.Second))
-	s.redis.kill()
-	return s.restartRedis(ctx, func(ctx context.Context) error {
-		s.redis = replica
-		_, err := redisDo(ctx, replica.url(), "REPLICAOF", "NO", "ONE")
-		return err
 	})
+}
+
+// promote kills the primary, and connects the workers to its replica.
+func (s *runner) promote(ctx context.Context, replica *redisServer) error {
+	s.redis.kill()
+	s.redis = replica
+	return s.restartRedis(ctx, replica.stopReplicating)
+}
+
+func (r *redisServer) stopReplicating(ctx context.Context) error {
+	_, err := redisDo(ctx, r.url(), "REPLICAOF", "NO", "ONE")
+	return err
 }
 
 func deleteStream(ctx context.Context, s *runner, e *entry) error {

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-// targetedFaults create situations that random faults would rarely reach. Every third fault is
-// taken from this list.
+// targetedFaults create situations that random faults would rarely reach.
 var targetedFaults = []fault{
 	{arrivingLate, hasServer, lateCommands},
 	{killingMember, hasServer, killMember},
@@ -31,7 +31,7 @@ const (
 	arrivingLate    = "commands of closed connections arrive late"
 	killingMember   = "kill a member of the groups"
 	wiping          = "wipe an archive node"
-	forgetting      = "Redis forgets archived records, and the archiver is late"
+	forgetting      = "Redis forgets archived records, and recovery is late"
 	killingArchiver = "kill the process that archives"
 	losingAll       = "Redis is lost with all workers"
 	losingUnseen    = "Redis is lost while the archive is down"
@@ -45,11 +45,15 @@ func killMember(ctx context.Context, s *runner, e *entry) error {
 
 // killArchiver kills the process that has archived last.
 func killArchiver(ctx context.Context, s *runner, e *entry) error {
-	w := slices.MaxFunc(s.workers, func(a, b *member) int {
-		return cmp.Compare(s.history.last(a.name, archivedBatch, "").Ended, s.history.last(b.name, archivedBatch, "").Ended)
-	})
+	w := s.lastArchiver()
 	e.Body, e.Target = w.name, w.name
 	return s.killAndStart(ctx, w.process)
+}
+
+func (s *runner) lastArchiver() *member {
+	return slices.MaxFunc(s.workers, func(a, b *member) int {
+		return cmp.Compare(s.history.last(a.name, archivedBatch, "").Ended, s.history.last(b.name, archivedBatch, "").Ended)
+	})
 }
 
 // stopWorker stops a process that archives or a member of the groups, in the middle of its work.
@@ -93,23 +97,19 @@ func (s *runner) postpone(ctx context.Context, interval time.Duration, word, oth
 	}
 }
 
-// forgetArchived restarts Redis with older files, and gives the archiver's lease of keyedStream to
-// a dead process. Writers and groups therefore encounter the lost range before any archiver has
-// detected it.
+// forgetArchived restarts Redis with older files, and gives the recovery lease of keyedStream to a
+// dead process. Writers, readers and groups therefore find the older data before it is recovered.
 func forgetArchived(ctx context.Context, s *runner, e *entry) error {
-	takeLease := func(ctx context.Context) error {
-		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), "archive"), "a dead process", "PX", 2000)
+	if err := s.rollBackRedis(e, func() { pause(ctx, 2*time.Second) }); err != nil {
 		return err
 	}
-	var errLease error
-	err := s.rollBackRedis(e, func() {
-		pause(ctx, 2*time.Second)
-		errLease = takeLease(ctx)
-		pause(ctx, 1200*time.Millisecond) // an archiver checks its lease once a second
+	return s.restartRedis(ctx, func(ctx context.Context) error {
+		if err := s.redis.up(ctx); err != nil {
+			return err
+		}
+		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), recovery.LeaseName), "a dead process", "PX", 2000)
+		return err
 	})
-	return errors.Join(err, errLease, s.restartRedis(ctx, func(ctx context.Context) error {
-		return errors.Join(s.redis.up(ctx), takeLease(ctx))
-	}))
 }
 
 // loseWithAll kills all workers and wipes Redis. The workers restart in random order, so a consumer

@@ -28,9 +28,9 @@ const (
 	marked        = "watermark" // the archive has the records in (After, ID]; To is what Redis says about ID
 	lost          = "lost"      // an event: records are gone
 	startedAtEnd  = "at end"    // an event: a group was created after the record To
-	rewound       = "rewound"   // an event: the groups get the records above After again
-	groupRestored = "put back"  // an event: a group was put at its position from the archive
-	recreated     = "recreated" // an event: a member has created its lost group again, behind the record After
+	recovered     = "recovered" // an event: this process has recovered the stream up to the watermark To, and undone Count records
+	writeHeld     = "held"      // a slow archive write of the records in (After, To] has begun
+	writeReleased = "released"  // a slow archive write has reached the archive
 	positioned    = "position"  // the archive says that a group has finished all records up to ID, except for Unfinished
 	paused        = "paused"    // Pause has returned without an error
 	resuming      = "resuming"  // the pause is about to end
@@ -39,7 +39,6 @@ const (
 	erasing       = "erasing"   // a key is about to be erased
 	erased        = "erased"    // Erase has returned without an error
 	backedUp      = "backup"    // what a backup holds of one stream
-	restored      = "restored"  // Redis is back, and To is the watermark that it remembers
 	stopped       = "stop"      // Stop has returned
 	exited        = "exit"      // a process has ended, for any reason
 	reread        = "reread"    // a reader has made its last reads
@@ -159,6 +158,8 @@ type entry struct {
 	Unfinished []id `json:"unfinished,omitempty"`
 	// Uncertain is true if the range was reported as one that may be lost.
 	Uncertain bool `json:"uncertain,omitempty"`
+	// Diverged is true if a recovery has rolled Redis back.
+	Diverged bool `json:"diverged,omitempty"`
 	// Records are the content of a window or of the archive.
 	Records []record `json:"records,omitempty"`
 	// Way is how a window was read. Final is true for a read after the last repair.
@@ -192,6 +193,9 @@ type record struct {
 const second = int64(time.Second / time.Microsecond)
 
 func now() int64 { return time.Now().UnixMicro() }
+
+// start returns when a call began, or the time of an entry without a duration.
+func (e entry) start() int64 { return cmp.Or(e.Began, e.Ended) }
 
 // String is the entry as a line for people.
 func (e entry) String() string {

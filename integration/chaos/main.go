@@ -8,7 +8,7 @@
 //	go run ./integration/chaos --seeded-bug ack-first   with a deliberate bug that the checker must find
 //
 // Start with runner.go, which runs one seed. faults.go lists the faults, rules.go lists the
-// guarantees, and timeline.go decides when a fault allows an exception. worker.go is the workload,
+// guarantees, and exceptions.go decides when a fault allows an exception. worker.go is the workload,
 // and adapter.go contains its calls to evtlog. Files with the same prefix extend these for keys,
 // groups, entities, the bucket and erasure.
 //

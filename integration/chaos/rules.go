@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 )
 
@@ -39,6 +38,7 @@ const (
 	truePositions   = "the archive has the position of each group"
 	keptPause       = "a paused group gets nothing until it is resumed"
 	keptCommits     = "an append that is acknowledged with Commit is in the archive"
+	committedReads  = "with Commit, no reader sees a record before it is archived"
 	trueDuplicates  = "an append says whether it is a repeat"
 	samePayload     = "a repeat with other records is rejected, and no other append is"
 	everyFollower   = "a follower gets every record once, in order"
@@ -68,7 +68,8 @@ var rules = []rule{
 	{"no process ends or hangs because of a fault", alive, true},
 	{evidence, evidenceIsThere, false},
 	{present, both(acknowledgedIsThere), false},
-	{keptCommits, on(commitsAreKept, "", keyedStream, briefStream), false},
+	{keptCommits, withCommit(commitsAreKept), false},
+	{committedReads, withCommit(readsAreCommitted), false},
 	{"a rejected record is not in the log", both(rejectedIsNot), false},
 	{single, both(onlyOnce), false},
 	{"a later append has a higher id", both(inOrder), false},
@@ -173,7 +174,6 @@ func evidenceIsThere(f *facts) (found []violation) {
 	need(keyedStream, paused, "", anyOne)
 	need(keyedStream, resuming, "", anyOne)
 	need(keyedStream, accepted, "of a repeat", func(e entry) bool { return e.Duplicate })
-	need(briefStream, appended, "with Commit", f.brief.committed)
 	for _, stream := range archivedStreams {
 		for _, group := range groupsOf[stream] {
 			need(stream, positioned, "of group "+group, func(e entry) bool { return e.Group == group })
@@ -210,44 +210,6 @@ func acknowledgedIsThere(f *facts) (found []violation) {
 		if !f.mayBeLost(e) || f.bodyByID[e.ID] != "" {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it was acknowledged, and there is %q", f.bodyByID[e.ID])})
 		}
-	}
-	return found
-}
-
-// committed reports whether an append was acknowledged with Commit durability.
-func (f *facts) committed(e entry) bool {
-	return e.Reply == ok && f.hasCommit(e.By)
-}
-
-// hasCommit reports whether a process has opened the stream with Commit durability. For the
-// browser, its server counts.
-func (f *facts) hasCommit(by string) bool {
-	if owner(by) == browser {
-		return len(f.workers(func(j job) bool { return j.Read && j.commits(f.stream) })) > 0
-	}
-	return f.jobs[owner(by)].commits(f.stream)
-}
-
-// commitsAreKept checks that a record acknowledged with Commit is never lost, and that the next
-// observed watermark covers it. The second check finds an early acknowledgement even if no fault
-// exposes it.
-func commitsAreKept(f *facts) (found []violation) {
-	marks := slices.SortedFunc(slices.Values(f.marks), func(a, b entry) int { return cmp.Compare(a.Began, b.Began) })
-	for _, e := range f.all(appended, accepted) {
-		if !f.committed(e) {
-			continue
-		}
-		v := violation{id: e.ID, body: e.Body, at: e.Ended}
-		next := sort.Search(len(marks), func(i int) bool { return e.Ended < marks[i].Began })
-		switch {
-		case f.bodyByID[e.ID] == "" && f.expired.Less(e.ID):
-			v.text = "it was acknowledged, and is gone"
-		case next < len(marks) && marks[next].ID.Less(e.ID):
-			v.text = "it was acknowledged, and then the archive had not reached it: " + marks[next].String()
-		default:
-			continue
-		}
-		found = append(found, v)
 	}
 	return found
 }
@@ -334,8 +296,7 @@ func (f *facts) end() int64 { return f.entries[len(f.entries)-1].Ended }
 // followerWasSetBack reports whether a follower got a BeyondEndError between two records, after a loss of Redis. It
 // continues at the end of the log then, so it gets the records again that an archiver was still storing.
 func (f *facts) followerWasSetBack(before, after entry) bool {
-	loss, ok := f.lastLoss(after.Ended)
-	if !ok || loss.Ended < before.Ended || f.hasCommit(after.By) {
+	if !f.lossBetween(before.Ended, after.Ended) {
 		return false
 	}
 	return slices.ContainsFunc(f.all(noted), func(e entry) bool {
@@ -361,7 +322,7 @@ func followersGetAll(f *facts) (found []violation) {
 		for _, r := range slices.Backward(f.log) {
 			if given := f.deliveries[who][r.ID]; len(given) > 0 && given[0].Body == r.Body {
 				next = given[0]
-			} else if f.hasCommit(who) || !f.lostWhileArchiving(r, next) || f.archivedBefore(r.ID, next.Ended-second) {
+			} else if !f.mayMiss(r, next) {
 				found = append(found, violation{id: r.ID, body: r.Body, at: cmp.Or(next.Ended, f.end()), text: who + " follows, and was not given it"})
 			}
 		}
@@ -388,8 +349,6 @@ func readsAddNothing(f *facts) (found []violation) {
 				v.text = fmt.Sprintf("it has the key %q, and does not belong into: %s", r.Key, e)
 			case !known:
 				v.text = "no process has appended it: " + e.String()
-			case !removes && f.bodyByID[r.ID] != r.Body && f.hasCommit(e.By):
-				v.text = "a process with Commit has exposed it, and the log does not have it: " + e.String()
 			case !removes && f.bodyByID[r.ID] != r.Body && !f.mayBeLost(call):
 				v.text = "the log does not have it, and no fault explains that: " + e.String()
 			default:
@@ -402,13 +361,14 @@ func readsAddNothing(f *facts) (found []violation) {
 }
 
 // readsSucceed checks that a read fails only near a disruption, while its process reports bad
-// health, or because its records expired during the read.
+// health, or because its records expired during the read. A process without the archive also fails
+// whenever retention has trimmed its window.
 func readsSucceed(f *facts) (found []violation) {
 	for _, e := range f.all(windowed) {
 		if e.Reply == ok || f.stream == briefStream && !e.ID.IsZero() && expiredAt(e.ID, e.Ended) {
 			continue
 		}
-		if f.startsAtLostRecord(e) {
+		if f.startsAtLostRecord(e) || !f.hasArchive(e.By) {
 			continue
 		}
 		if !f.wasDisrupted(e.By, e.Began, e.Ended) && f.undisturbedTime(e.By, e.Began, e.Ended) == e.Ended-e.Began {
@@ -421,14 +381,15 @@ func readsSucceed(f *facts) (found []violation) {
 // startsAtLostRecord reports whether a read was correctly rejected as beyond the end of the log: it starts at a record
 // that Redis may have lost, and no append has succeeded since that loss.
 func (f *facts) startsAtLostRecord(read entry) bool {
-	loss, found := f.lastLoss(read.Ended)
-	if !found || !strings.Contains(read.Text, "beyond the end") {
+	if !strings.Contains(read.Text, "beyond the end") {
 		return false
 	}
-	isLostStart := func(e entry) bool { return e.ID == read.After.Next() && f.mayLose(loss, e) }
-	extendsLog := func(e entry) bool { return e.Reply == ok && loss.Ended < e.Began && e.Ended < read.Began }
 	appends := f.all(appended)
-	return slices.ContainsFunc(appends, isLostStart) && !slices.ContainsFunc(appends, extendsLog)
+	return f.allowedBy(func(loss entry) bool {
+		isLostStart := func(e entry) bool { return e.ID == read.After.Next() && f.mayLose(loss, e) }
+		extendsLog := func(e entry) bool { return e.Reply == ok && loss.Ended < e.Began && e.Ended < read.Began }
+		return loss.Began < read.Ended && slices.ContainsFunc(appends, isLostStart) && !slices.ContainsFunc(appends, extendsLog)
+	})
 }
 
 // maxInRedis returns how many records of a stream Redis may hold at rest. Retention trims whole blocks of 100.
@@ -512,7 +473,7 @@ func windowsAreWhole(f *facts) (found []violation) {
 				continue
 			}
 			visible := slices.ContainsFunc(replies[r.ID], func(reply entry) bool { return f.wasVisible(reply, e) })
-			if (r.ID.Less(newest) || visible) && !f.inFlight(r.ID, e) {
+			if (r.ID.Less(newest) || visible) && !f.mayMiss(r, e) {
 				found = append(found, violation{id: r.ID, body: r.Body, at: e.Ended, text: fmt.Sprintf("it is missing in: %s", e)})
 			}
 		}
@@ -520,32 +481,19 @@ func windowsAreWhole(f *facts) (found []violation) {
 	return found
 }
 
-// wasVisible reports whether a read must return the record of an acknowledged append. A read with Commit
-// ends at the watermark, for which an append without Commit does not wait.
+// wasVisible reports whether a read must return the record of an acknowledged append. With Commit, a
+// process without the archive reads up to the published watermark, which can follow the acknowledgement.
 func (f *facts) wasVisible(reply, read entry) bool {
-	if read.Began <= reply.Ended {
-		return false
-	}
-	endsAtWatermark := read.What == windowed && f.hasCommit(read.By)
-	return !endsAtWatermark || f.committed(reply) || f.archivedBefore(reply.ID, read.Began)
-}
-
-// inFlight reports whether Redis had just lost a record that an archiver had read, and was
-// archiving during the read of a window without Commit durability.
-func (f *facts) inFlight(at id, window entry) bool {
-	return !f.onDirectory && !f.hasCommit(window.By) && !f.archivedBefore(at, window.Began) && slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.Since != 0 && fault.Began < window.Ended && window.Began < fault.Ended+second+f.slowness(fault.Began, window.Began)
-	})
+	endsAtPublished := f.commit && read.What == windowed && !f.hasArchive(read.By)
+	return reply.Ended < read.Began && !endsAtPublished
 }
 
 func watermarkHolds(f *facts) (found []violation) {
 	ended := slices.Clone(f.marks)
 	slices.SortFunc(ended, func(a, b entry) int { return int(a.Ended - b.Ended) })
-	begun := slices.Clone(f.marks)
-	slices.SortFunc(begun, func(a, b entry) int { return int(a.Began - b.Began) })
 	var highest id
 	next := 0
-	for _, e := range begun {
+	for _, e := range f.marks {
 		for ; next < len(ended) && ended[next].Ended < e.Began; next++ {
 			if highest.Less(ended[next].ID) {
 				highest = ended[next].ID

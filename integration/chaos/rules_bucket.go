@@ -48,8 +48,7 @@ func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found [
 		there := map[string]id{}
 		for i, r := range read.Records {
 			reply := f.requests[r.Body]
-			lostUnconfirmed := f.hasCommit(reply.By) && !f.hasCommit(read.By) && read.What == windowed && f.mayBeLost(reply)
-			if !there[r.Body].IsZero() || i > 0 && !read.Records[i-1].ID.Less(r.ID) || reply.Reply == rejected && !lostUnconfirmed || reply.Reply == ok && reply.ID != r.ID {
+			if !there[r.Body].IsZero() || i > 0 && !read.Records[i-1].ID.Less(r.ID) || reply.Reply == rejected || reply.Reply == ok && reply.ID != r.ID {
 				found = append(found, violation{id: r.ID, body: r.Body, at: read.Ended, text: read.By + " read it twice, out of order, or against the reply to its append"})
 			}
 			there[r.Body] = r.ID
@@ -67,7 +66,7 @@ func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found [
 // unexpiredIsHandled checks that the group of briefStream gets each record, or a report that it has expired.
 func unexpiredIsHandled(f *facts) (found []violation) {
 	for _, e := range f.kept() {
-		if len(f.deliveries["a"][e.ID]) == 0 && !slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == "a" && l.holds(e.ID) && expiredAt(e.ID, l.Ended) }) {
+		if len(f.deliveries["a"][e.ID]) == 0 && !f.trimmedUnfinished(e.ID, "a") && !slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == "a" && l.holds(e.ID) && expiredAt(e.ID, l.Ended) }) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it was not handled, and no event reports that it has expired"})
 		}
 	}

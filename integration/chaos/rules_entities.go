@@ -73,21 +73,15 @@ func (l ledger) undone(command, erasure entry) bool {
 	if l.onDirectory { // the archiver exits with the in-process Redis, which restarts empty
 		return false
 	}
-	return slices.ContainsFunc(l.faults, func(fault entry) bool {
-		cameBack := fault.Since > everything && fault.Since < erasure.Ended && erasure.Began < fault.Ended
-		return cameBack || fault.mayUndo(command, id{}, erasure.Ended) && !l.hadTime(erasure.By, restoreTime, fault.Ended, erasure.Began)
+	return l.mayRevive(erasure, l.end()) || l.allowedBy(func(fault entry) bool {
+		return fault.mayUndo(command, id{}, erasure.Ended) && l.soonAfter(fault, erasure)
 	})
 }
 
 // mayBeForgotten reports whether Redis may have lost the posting of a command by a moment. The
-// reply has no ID, so only Commit shows that the archive had it.
+// reply has no ID, so the watermark cannot show that the archive had the posting.
 func (l ledger) mayBeForgotten(command entry, moment int64) bool {
-	if l.survivesAnyFault(command) {
-		return false
-	}
-	return slices.ContainsFunc(l.faults, func(fault entry) bool {
-		return fault.mayUndo(command, id{}, moment) && !(l.committed(command) && command.Ended < fault.Began)
-	})
+	return l.allowedBy(func(fault entry) bool { return fault.mayUndo(command, id{}, moment) })
 }
 
 // inDoubt reports whether an account's postings are inconsistent, in which case its calls may fail.
@@ -118,8 +112,7 @@ func postingsFollowOn(l ledger) (found []violation) {
 }
 
 // explainsBreak reports whether a documented limit explains why a posting was decided on a wrong
-// state. Either IfLast overlooked a record that was still being archived, or the preceding record
-// was trimmed by another client or erased concurrently.
+// state. The preceding record was either trimmed by another Redis client, or erased.
 func (l ledger) explainsBreak(r record) bool {
 	command, last := l.requests[r.Body], r.Posting.Before.Last
 	if last == "" || l.has(last) {
@@ -128,10 +121,10 @@ func (l ledger) explainsBreak(r record) bool {
 			next = l.place[last] + 1
 		}
 		overlooked := l.postings[r.Key][min(next, l.place[r.Body])]
-		return overlooked != r && (l.lostWhileArchiving(overlooked, command) || l.cameBack(overlooked))
+		return overlooked != r && (l.trimmedBefore(overlooked.ID, command) || l.cameBack(overlooked))
 	}
 	before := l.requests[last]
-	trimmed := slices.ContainsFunc(l.faults, func(fault entry) bool { return fault.Reply == trimming && fault.mayUndo(before, id{}, l.end()) })
+	trimmed := l.allowedBy(func(fault entry) bool { return fault.Reply == trimming && fault.mayUndo(before, id{}, l.end()) })
 	return trimmed || l.meetsErasure(command)
 }
 
@@ -193,7 +186,8 @@ func requestsCountOnce(l ledger) (found []violation) {
 func (l ledger) knewOf(e, first entry) bool {
 	r := l.postings[first.Key][l.place[first.Body]]
 	earlier := first.Reply == ok && first.Ended < e.Began || l.has(e.Body) && l.place[first.Body] < l.place[e.Body]
-	return earlier && !l.lostWhileArchiving(r, e) && !l.inDoubt(e.Key)
+	missed := !l.has(e.Body) && l.lostWhileArchiving(r, e) // a second posting would have been rolled back
+	return earlier && !missed && !l.inDoubt(e.Key)
 }
 
 // mayBeRepeated reports whether a command may have written a posting that a later one has found.
@@ -246,14 +240,14 @@ func (l ledger) whyNotCurrent(e entry) string {
 }
 
 // callsSucceed checks that every failed call has a cause: its own injected failure, a disruption,
-// an erasure, a lost request or an inconsistent account. In particular, a panic must not fail other
+// an erasure, a trim or an inconsistent account. In particular, a panic must not fail other
 // calls.
 func callsSucceed(l ledger) (found []violation) {
 	for _, e := range l.all(inspected, appended) {
 		if e.Reply == ok || e.Reply == declined || e.InjectedFailure != "" || l.inDoubt(e.Key) {
 			continue
 		}
-		if l.meetsErasure(e) || e.Gap && (l.mayBeErased(entry{Key: e.Key}, e.Ended) || l.repeatsLostCall(e)) {
+		if l.meetsErasure(e) || e.Gap && l.mayBeErased(entry{Key: e.Key}, e.Ended) {
 			continue
 		}
 		if e.Gap && l.followsForeignTrim(e) {
@@ -271,19 +265,9 @@ func callsSucceed(l ledger) (found []violation) {
 func (l ledger) followsForeignTrim(call entry) bool {
 	return slices.ContainsFunc(l.all(appended), func(command entry) bool {
 		isMissing := command.Key == call.Key && command.Reply == ok && !command.Duplicate && !l.has(command.Body)
-		return isMissing && slices.ContainsFunc(l.faults, func(fault entry) bool {
+		return isMissing && l.allowedBy(func(fault entry) bool {
 			return fault.Reply == trimming && fault.mayUndo(command, id{}, call.Ended)
 		})
-	})
-}
-
-// repeatsLostCall reports whether a call has the request ID of one that may have written before a
-// loss. Such a repeat has to fail, however long after the loss it comes.
-func (l ledger) repeatsLostCall(call entry) bool {
-	loss, lost := l.lastLoss(call.Ended)
-	return lost && call.IdempotencyKey != "" && slices.ContainsFunc(l.all(appended), func(first entry) bool {
-		wrote := first.Reply == ok || first.Reply == uncertain
-		return wrote && first.Key == call.Key && first.IdempotencyKey == call.IdempotencyKey && first.Began < loss.Ended
 	})
 }
 

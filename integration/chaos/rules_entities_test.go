@@ -35,13 +35,12 @@ func (s *ledgerScene) play(steps string) {
 	var first record
 	s.states = []account{{}}
 	s.add(entry{What: assigned, By: "keeper", Job: &job{Archive: "file", ArchiveBatch: 20}})
-	s.add(entry{What: assigned, By: "committer", Job: &job{Archive: "file", Commit: true}})
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
 			"post":            func() { s.post(entry{Reply: ok}, s.state(), 10) },
 			"post-stale":      func() { s.post(entry{Reply: ok}, s.states[len(s.states)-2], 1) },
 			"post-once":       func() { s.post(entry{Reply: ok, IdempotencyKey: "x"}, s.state(), 1) },
-			"post-committed":  func() { s.post(entry{Reply: ok, By: "committer.1"}, s.state(), 1) },
+			"commit":          s.useCommit,
 			"post-uncertain":  func() { s.post(entry{Reply: uncertain}, s.state(), 1) },
 			"post-rejected":   func() { s.post(entry{Reply: rejected}, s.state(), 1) },
 			"repeat":          func() { call(entry{What: appended, Reply: ok, IdempotencyKey: "x", Duplicate: true}) },
@@ -73,13 +72,15 @@ func TestRulesOfEntities(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ rule, sound, broken string }{
 		{soundPostings, "post post", "post post post"},
-		{soundPostings, "post flush post-stale", "post post-stale"},
-		{soundPostings, "post flush archive post-stale", "post archive flush post-stale"},
+		{soundPostings, "post flush gone post-stale", "post flush post-stale"},
+		{currentStates, "post flush state-empty", "commit post flush state-empty"},
+		{currentStates, "post-uncertain state flush gone", "commit post-uncertain state flush gone"},
+		{oneRequest, "post-once flush decline-repeat", "post-once flush post-once"},
 		{soundPostings, "post post trim gone", "post flush post gone"},
 		{soundPostings, "post erase gone", "post erase gone post"},
 		{trueReplies, "post-uncertain", "post-rejected"},
 		{trueReplies, "post flush gone", "post gone"},
-		{trueReplies, "post-committed flush", "post-committed flush gone"},
+		{trueReplies, "commit post flush", "commit post flush gone"},
 		{trueReplies, "post erase gone", "post erase"},
 		{oneRequest, "post-once repeat", "post-once post-once"},
 		{oneRequest, "decline-repeat post-once", "post-once archive flush decline-repeat"},

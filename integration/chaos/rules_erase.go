@@ -37,10 +37,7 @@ func erasedIsGone(f *facts) (found []violation) {
 // escaped reports whether a fault explains that an erased record is seen again. Redis has come back with its
 // data from before the erasure, or it had lost the record while an archiver was about to store it.
 func (f *facts) escaped(r record, erasure, seen entry) bool {
-	cameBack := slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.Since > everything && fault.Since < erasure.Ended && erasure.Began < fault.Ended && fault.Began < seen.Ended
-	})
-	return cameBack || f.lostWhileArchiving(r, erasure) && !f.archivedBefore(r.ID, erasure.Began)
+	return f.mayRevive(erasure, seen.Ended) || f.lostWhileArchiving(r, erasure) && !f.archivedBefore(r.ID, erasure.Began)
 }
 
 // keptIsExact compares each read of privateStream, and its bucket, with the replies to the appends.

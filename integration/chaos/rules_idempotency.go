@@ -49,8 +49,7 @@ func (e entry) mayHaveWritten(at id) bool {
 }
 
 // writesOf returns one entry for each ID that the calls with one idempotency key received, in a
-// reply or in the log. The entry's time span contains the write. By names a possible writer,
-// preferably one without the archive.
+// reply or in the log. The entry's time span contains the write. By names a possible writer.
 func (f *facts) writesOf(calls []entry) (writes []entry) {
 	ids := map[id]entry{}
 	for _, e := range slices.Backward(calls) {
@@ -70,9 +69,7 @@ func (f *facts) writesOf(calls []entry) (writes []entry) {
 				continue
 			}
 			w.Began = min(w.Began, e.Began)
-			if w.By == "" || !f.hasArchive(e.By) {
-				w.By = e.By
-			}
+			w.By = e.By
 		}
 		writes = append(writes, w)
 	}
@@ -86,7 +83,7 @@ func duplicatesWriteNothing(f *facts) (found []violation) {
 		writes := f.writesOf(calls)
 		for n, w := range writes {
 			v := violation{id: w.ID, body: w.IdempotencyKey, at: w.Ended}
-			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.keyForgotten(other, w) && !f.keyForgotten(w, other) })
+			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.wasLost(other) && !f.wasLost(w) })
 			switch {
 			case other >= 0:
 				v.text = "the same idempotency key has the id " + writes[other].ID.Entry()
@@ -101,36 +98,8 @@ func duplicatesWriteNothing(f *facts) (found []violation) {
 	return found
 }
 
-// keyForgotten reports whether a loss explains a second write with the same idempotency key: the first record was
-// lost, or another process was still archiving it. Or the second writer cannot know that the stream has an archive.
-func (f *facts) keyForgotten(first, second entry) bool {
-	archivers := f.workers(func(j job) bool { return j.ArchiveBatch > 0 })
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		if !fault.losesKeys() || !fault.mayUndo(first, first.ID, second.Ended) {
-			return false
-		}
-		inFlight := len(archivers) > 1 && !f.archivedBefore(first.ID, fault.Ended)
-		return f.bodyByID[first.ID] == "" || inFlight || fault.wipes() && !f.knowsArchive(second.By, fault.Began)
-	})
-}
-
-// knowsArchive reports whether a process has the archive, or had learnt by a moment that another one has it. It learns
-// that if it sends a new idempotency key after a restore of the keys.
-func (f *facts) knowsArchive(by string, moment int64) bool {
-	return f.hasArchive(by) || slices.ContainsFunc(f.all(accepted), func(e entry) bool {
-		if e.By != by || e.Duplicate || e.Resolved || moment < e.Ended {
-			return false
-		}
-		loss, _ := f.lastLoss(e.Ended)
-		return f.hadTime(by, restoreTime, max(loss.Ended, f.entries[0].Ended), e.Began)
-	})
-}
-
-// losesKeys reports whether Redis may lose more than records in a fault.
-func (e entry) losesKeys() bool { return e.Since != 0 && e.Reply != deleting && e.Reply != trimming }
-
-// wipes reports whether Redis loses all its keys in a fault.
-func (e entry) wipes() bool { return e.losesKeys() && e.Since == everything }
+// wasLost reports whether a fault has taken a provisional record, which frees its idempotency key.
+func (f *facts) wasLost(write entry) bool { return f.bodyByID[write.ID] == "" && f.mayBeLost(write) }
 
 // duplicatesAreReported checks that each ID has one call that wrote it, and that all other calls
 // say that they are duplicates. The reply of Resolve does not say which it was.

@@ -47,7 +47,7 @@ func batchesAreWhole(f *facts) (found []violation) {
 			there = append(there, rest[0].Body)
 		}
 		want := e.bodies()
-		if len(there) < len(want) && slices.ContainsFunc(f.faults, func(fault entry) bool {
+		if len(there) < len(want) && f.allowedBy(func(fault entry) bool {
 			return fault.Reply == trimming && fault.To.UnixMilli() == head.ID.UnixMilli()-1
 		}) {
 			want = want[len(want)-len(there):]
@@ -71,9 +71,9 @@ func conditionsHold(f *facts) (found []violation) {
 		}
 		v := violation{id: r.ID, body: e.Body, at: e.Ended}
 		switch i := slices.IndexFunc(before, func(p record) bool { return e.After.Less(p.ID) }); {
-		case i >= 0 && !f.lostWhileArchiving(before[i], e):
+		case i >= 0 && !f.trimmedBefore(before[i].ID, e):
 			v.text = fmt.Sprintf("it was to follow %q in %s, and %s is between them", entryID(e.After), r.Key, before[i].ID.Entry())
-		case !e.After.IsZero() && f.bodyByID[e.After] == "" && !f.mayBeLost(entry{ID: e.After, Began: e.Began, Ended: e.Ended}):
+		case !e.After.IsZero() && f.bodyByID[e.After] == "" && !f.trimmedUnarchived(entry{ID: e.After, Began: e.Began, Ended: e.Ended}):
 			v.text = fmt.Sprintf("it was to follow %s, which was not in the log", e.After.Entry())
 		default:
 			continue
@@ -81,18 +81,6 @@ func conditionsHold(f *facts) (found []violation) {
 		found = append(found, v)
 	}
 	return found
-}
-
-// lostWhileArchiving reports whether Redis lost a record before a call ended, while the archive was not
-// known to have it yet.
-func (f *facts) lostWhileArchiving(r record, call entry) bool {
-	if f.onDirectory { // the archiver exits with the in-process Redis
-		return false
-	}
-	e, _ := f.appendOf(r)
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.mayUndo(e, r.ID, call.Ended) && !f.archivedBefore(r.ID, fault.Ended)
-	})
 }
 
 // keysAreInOrder checks that orderedGroup handles each record, and before it begins a later one of
@@ -112,12 +100,15 @@ func keysAreInOrder(f *facts) (found []violation) {
 	}
 	next := map[string]entry{} // the first call for any later record of a key
 	for _, r := range slices.Backward(f.log) {
+		if f.trimmedUnfinished(r.ID, orderedGroup) {
+			continue
+		}
 		later, known := next[r.Key]
 		if finished[r.ID] == 0 {
 			found = append(found, violation{id: r.ID, body: r.Body, at: f.end(), text: "the ordered group has not handled it"})
 			continue
 		}
-		if known && later.Began < finished[r.ID] && !f.passedHole(r, later) {
+		if known && later.Began < finished[r.ID] && !f.lostWhileArchiving(r, later) {
 			found = append(found, violation{id: r.ID, body: r.Body, at: finished[r.ID], text: fmt.Sprintf("a later record of %s began first: %s", r.Key, later)})
 		}
 		if !known || begun[r.ID].Began < later.Began {
@@ -126,13 +117,4 @@ func keysAreInOrder(f *facts) (found []violation) {
 	}
 	slices.Reverse(found)
 	return found
-}
-
-// passedHole reports whether Redis had forgotten a record when a later one began, and a rewind
-// reports that.
-func (f *facts) passedHole(r record, later entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.mayUndo(f.requestOf(r.Body), r.ID, later.Began) &&
-			slices.ContainsFunc(f.rewinds, func(e entry) bool { return fault.Began < e.Ended && e.holds(r.ID) })
-	})
 }

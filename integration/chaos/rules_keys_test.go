@@ -24,6 +24,10 @@ func (s *scene) add(e entry) entry {
 	return e
 }
 
+func (s *scene) useCommit() {
+	s.add(entry{What: assigned, By: "committer", Job: &job{Archive: "file", Commit: true}})
+}
+
 // write adds an acknowledged append, and its last record.
 func (s *scene) write(e entry) record {
 	e.What, e.Reply, e.Key, e.Body = appended, ok, "k", s.clock.Format(time.StampMilli)
@@ -68,7 +72,7 @@ func (s *scene) play(steps string) {
 	byGroup := func(what, group, by string) func() {
 		return func() { s.add(entry{What: what, Group: group, By: by, ID: s.log[0].ID, Body: s.log[0].Body}) }
 	}
-	for _, j := range []job{{By: "keeper", Archive: "file", ArchiveBatch: 20}, {By: "committer", Archive: "file", Commit: true}, {By: "member"}} {
+	for _, j := range []job{{By: "keeper", Archive: "file", ArchiveBatch: 20}, {By: "member"}} {
 		s.add(entry{What: assigned, By: j.By, Job: &j})
 	}
 	for step := range strings.FieldsSeq(steps) {
@@ -77,10 +81,9 @@ func (s *scene) play(steps string) {
 			"if-none":                 func() { s.write(entry{Conditional: true}) },
 			"if1":                     func() { s.write(entry{Conditional: true, After: s.log[0].ID}) },
 			"once":                    func() { s.write(entry{IdempotencyKey: "x"}) },
-			"once-without-archive":    func() { s.write(entry{IdempotencyKey: "x", By: "member.1"}) },
-			"learn":                   func() { s.write(entry{IdempotencyKey: "y", By: "member.1"}) },
-			"two-archivers":           func() { s.add(entry{What: assigned, By: "other", Job: &job{Archive: "nodes", ArchiveBatch: 20}}) },
-			"commit":                  func() { s.write(entry{By: "committer.1"}) },
+			"commit":                  s.useCommit,
+			"undo1":                   func() { s.add(entry{What: lost, To: s.log[0].ID, Uncertain: true, Text: undoneReason}) },
+			"conflict2":               func() { s.add(entry{What: appended, Conflict: true, To: s.log[1].ID}) },
 			"repeat1":                 repeat(entry{Duplicate: true}),
 			"repeat1-as-first":        repeat(entry{}),
 			"other-accepted":          repeat(entry{Duplicate: true, Payload: "other"}),
@@ -88,21 +91,12 @@ func (s *scene) play(steps string) {
 			"same-rejected":           repeat(entry{What: appended, Mismatch: true}),
 			"all-repeats":             func() { s.entries[len(s.entries)-1].Duplicate = true },
 			"older":                   func() { s.add(entry{What: faulted, Since: s.clock.Add(-2 * time.Second).UnixMicro()}) },
-			"rewind":                  func() { s.add(entry{What: rewound}) },
 			"pause":                   func() { s.add(entry{What: paused}) },
 			"resume":                  func() { s.add(entry{What: resuming}) },
 			"paused1":                 byGroup(handled, pausedGroup, "keeper.1"),
 			"paused1-without-archive": byGroup(handled, pausedGroup, "member.1"),
 			"position1":               about(positioned, 0),
 			"handle1-without-archive": byGroup(handled, "a", "member.1"),
-			"handle1-with-commit":     byGroup(handled, "a", "committer.1"),
-			"read-none-with-commit":   func() { s.add(entry{What: windowed, By: "committer.1", Reply: ok, To: s.log[0].ID}) },
-			"position2-but-1": func() {
-				s.add(entry{What: positioned, Group: "a", ID: s.log[1].ID, Unfinished: []id{s.log[0].ID}})
-			},
-			"again2":   about(handled, 1),
-			"put-back": func() { s.add(entry{What: groupRestored, Group: "a"}) },
-			"recreate": func() { s.add(entry{What: recreated, Group: "a", By: "member.1"}) },
 			"positions1": func() {
 				for _, group := range groupsOf[s.stream] {
 					byGroup(positioned, group, "")()
@@ -122,7 +116,7 @@ func (s *scene) play(steps string) {
 			"wait":  func() { s.clock = s.clock.Add(expiry) },
 			"gone1": func() { s.log = s.log[1:] },
 
-			"archive1": about(marked, 0), "archive2": about(marked, 1), "rewind1": about(rewound, 0), "lost1": about(lost, 0),
+			"archive1": about(marked, 0), "archive2": about(marked, 1), "lost1": about(lost, 0),
 			"handle1": about(handled, 0), "handle2": about(handled, 1), "fail1": about(failed, 0), "fail2": about(failed, 1),
 			"read": read(windowed, "k", 1), "read-none": read(windowed, "k", 0), "read-other": read(windowed, "other", 1),
 			"letters": read(letters, "", 1), "backup": read(backedUp, "", 1), "backup-empty": read(backedUp, "", 0),
@@ -136,45 +130,37 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ rule, stream, sound, broken string }{
 		{noForks, keyedStream, "if-none if1", "if-none if1 if1"},
-		{noForks, keyedStream, "if-none flush if-none", "if-none archive1 flush if-none"},
-		{noForks, keyedStream, "if-none if1 flush gone1", "if-none flush if1 gone1"},
+		{noForks, keyedStream, "if-none flush gone1 if-none", "if-none flush if-none"},
+		{noForks, keyedStream, "if-none if1 trim2 gone1", "if-none if1 flush gone1"},
+		{oneID, keyedStream, "once delete gone1 once", "once flush once"},
+		{present, keyedStream, "flush append undo1 gone1", "flush append gone1"},
+		{present, keyedStream, "flush append undo1 gone1", "flush wait append undo1 gone1"},
+		{keptCommits, "", "commit append append archive2", "commit append append archive1"},
+		{committedReads, "", "commit append append handle1 archive1", "commit append append handle2 archive1"},
+		{committedReads, "", "commit append append read archive2", "commit append append read archive1"},
+		{committedReads, keyedStream, "commit append append conflict2 archive2", "commit append append conflict2 archive1"},
+		{keptPositions, "", "commit append handle1 wait flush handle1", "append handle1 position1 wait flush handle1-without-archive"},
+		{keptPause, keyedStream, "append pause paused1-without-archive", "append pause wait flush paused1-without-archive"},
+		{keyOrder, keyedStream, "append flush append handle2 handle1", "append archive1 flush append handle2 handle1"},
+		{keyOrder, keyedStream, "append append trim2 handle2", "append append positions1 trim2 handle2"},
 		{oneID, keyedStream, "once repeat1", "once once"},
-		{oneID, keyedStream, "once flush gone1 once", "once delete gone1 once"},
 		{oneID, keyedStream, "once archive1 flush repeat1", "once archive1 flush once"},
-		{oneID, keyedStream, "once archive1 flush once-without-archive", "once-without-archive archive1 flush once"},
-		{oneID, keyedStream, "once archive1 flush once-without-archive", "once archive1 wait learn flush once-without-archive"},
-		{oneID, keyedStream, "two-archivers once flush once", "once flush once"},
 		{trueDuplicates, keyedStream, "once repeat1", "once repeat1-as-first"},
 		{trueDuplicates, keyedStream, "once", "once all-repeats"},
 		{samePayload, keyedStream, "once other-rejected", "once other-accepted"},
 		{samePayload, keyedStream, "once repeat1", "once same-rejected"},
-		{keptCommits, "", "append flush gone1", "commit flush gone1"},
-		{keptCommits, "", "append commit archive2", "append commit archive1"},
 		{keptPositions, "", "append handle1 wait flush handle1", "append handle1 position1 wait flush handle1"},
-		{keptPositions, "", "append append handle2 position1 wait flush handle2", "append handle1 position1 wait flush rewind handle1"},
-		{keptPositions, "", "append wait handle1 position1 older handle1", "append handle1 position1 wait older handle1"},
-		{keptPositions, "", "append handle1 position1 wait flush handle1-without-archive put-back", "append handle1 position1 wait flush handle1 put-back"},
-		{keptPositions, "", "append handle1 position1 wait flush put-back handle1-without-archive", "append handle1 position1 wait flush put-back wait handle1-without-archive"},
-		{keptPositions, "", "append append again2 position2-but-1 wait trim2 again2", "append append again2 position2-but-1 wait flush again2"},
-		{keptPositions, "", "append handle1 position1 wait delete recreate handle1 flush put-back", "append handle1 position1 wait delete recreate handle1 put-back"},
-		{keptPositions, "", "append handle1 position1 wait delete recreate wait flush handle1", "append handle1 position1 wait delete recreate wait handle1 wait flush handle1"},
-		{keptPositions, "", "append handle1 position1 wait delete recreate wait flush handle1", "append handle1 position1 wait delete recreate put-back wait flush handle1"},
-		{keptPositions, "", "append handle1 position1 wait delete recreate handle1", "append handle1 position1 wait flush handle1-without-archive"},
+		{keptPositions, "", "append append handle2 position1 wait flush handle2", "append handle1 position1 wait older handle1"},
 		{truePositions, "", "append handle1 positions1", "append positions1 handle1"},
 		{truePositions, keyedStream, "append positions1", "append append positions1"},
 		{keptPause, keyedStream, "append pause flush resume paused1", "append pause flush paused1 resume"},
-		{keptPause, keyedStream, "append pause wait flush paused1-without-archive", "append pause flush wait paused1-without-archive"},
 		{everyLetter, keyedStream, "poison reject1 flush", "poison positions1 reject1 flush"},
 		{oneID, keyedStream, "once flush gone1", "once gone1"},
 		{wholeBatches, keyedStream, "pair flush", "half flush"},
 		{wholeBatches, keyedStream, "half trim1", "half append trim2"},
 		{keyOrder, keyedStream, "append append fail1 handle1 handle2 handle1", "append append fail1 fail2 handle1 handle2"},
-		{keyOrder, keyedStream, "append flush append handle2 rewind1 handle1", "append flush append handle2 handle1"},
 		{keyOrder, keyedStream, "append handle1", "append fail1"},
-		{wholeWindows, "", "append read-none-with-commit", "commit read-none-with-commit"},
-		{wholeWindows, "", "append read-none-with-commit", "append archive1 read-none-with-commit"},
 		{wholeWindows, keyedStream, "append read", "append read-none"},
-		{nothingAdded, "", "append handle1 flush gone1", "append handle1-with-commit flush gone1"},
 		{nothingAdded, keyedStream, "append read", "append read-other"},
 		{nothingAdded, keyedStream, "append read flush gone1", "append archive1 read flush gone1"},
 		{everyLetter, keyedStream, "poison reject1 letters", "poison reject1"},
@@ -194,6 +180,31 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 			s.play(steps)
 			if found := r.broken(indexHistory(s.entries)); len(found) > 0 != (steps == test.broken) {
 				t.Errorf("%s: %s: %+v", r.name, steps, found)
+			}
+		}
+	}
+}
+
+func TestCommitAllowsNoExceptionForADataLoss(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ rule, steps string }{
+		{present, "append flush gone1"},
+		{present, "flush append undo1 gone1"},
+		{keptCommits, "once flush gone1"},
+		{committedReads, "append handle1-without-archive flush gone1"},
+		{nothingAdded, "append read older gone1"},
+		{wholeWindows, "append flush read-none"},
+		{oneID, "once flush gone1 once"},
+		{keyOrder, "append flush append handle2 handle1"},
+		{everyLetter, "poison reject1 flush"},
+		{trueLosses, "append flush lost1 gone1"},
+	} {
+		r := rules[slices.IndexFunc(rules, func(r rule) bool { return r.name == test.rule })]
+		for _, durability := range []string{"", "commit "} {
+			s := scene{stream: keyedStream, clock: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+			s.play(durability + test.steps)
+			if found := r.broken(indexHistory(s.entries)); len(found) > 0 != (durability != "") {
+				t.Errorf("%s: %s%s: %+v", r.name, durability, test.steps, found)
 			}
 		}
 	}

@@ -11,16 +11,13 @@ const (
 	twoChecks = 3 * second
 	// commandsOfChecks is how many commands those checks send, one after the other.
 	commandsOfChecks = 50
-	// fewTrimmed is how many records a trim by another program may remove without a report.
-	fewTrimmed = 10
 )
 
 // lossesReported checks that the process that appended a lost record reports it. If that process has the
 // archive, the report is certain.
 func lossesReported(f *facts) (found []violation) {
-	gone := f.gone()
-	for _, e := range gone {
-		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) && !f.belowWatermark(e) && !f.lostWhileYoung(e) {
+	for _, e := range f.gone() {
+		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnarchived(e) && !f.reportedAsUndone(e) && !f.leftToArchiver(e) && !f.belowWatermark(e) && !f.lostWhileYoung(e) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it is gone, and " + e.By + " does not report the loss"})
 		}
 	}
@@ -43,6 +40,11 @@ func (f *facts) reportedByWriter(e entry) bool {
 	})
 }
 
+// reportedAsUndone reports whether the process that recovered the stream has reported the rollback of an append.
+func (f *facts) reportedAsUndone(e entry) bool {
+	return slices.ContainsFunc(f.losses, func(l entry) bool { return l.reportsUndone() && l.holds(e.ID) })
+}
+
 // noTimeToReport reports whether the writer had too little time to detect the loss of its record,
 // before it exited or the record's range moved to the bucket.
 func (f *facts) noTimeToReport(e entry) bool {
@@ -50,7 +52,7 @@ func (f *facts) noTimeToReport(e entry) bool {
 	if at, left := f.leftArchive(e.ID); left && f.hasArchive(e.By) && (!limited || at < deadline) {
 		deadline, limited = at, true
 	}
-	return limited && slices.ContainsFunc(f.faults, func(fault entry) bool {
+	return limited && f.allowedBy(func(fault entry) bool {
 		return f.mayLose(fault, e) && !f.hadTwoChecks(e.By, fault.Ended, deadline)
 	})
 }
@@ -58,8 +60,8 @@ func (f *facts) noTimeToReport(e entry) bool {
 // leftToArchiver reports whether Redis lost a record, and came back with older data before the writer's check. The
 // writer then finds its record, but the archive has passed it. So the archiver has to report it, unless it ends first.
 func (f *facts) leftToArchiver(e entry) bool {
-	for _, back := range f.faults {
-		if back.Since <= everything || !slices.ContainsFunc(f.faults, func(loss entry) bool {
+	for _, back := range f.exceptionCauses {
+		if back.Since <= everything || !f.allowedBy(func(loss entry) bool {
 			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayLose(loss, e) && !f.hadTwoChecks(e.By, loss.Ended, back.Began)
 		}) {
 			continue
@@ -80,18 +82,18 @@ func (f *facts) leftToArchiver(e entry) bool {
 // back from a loss, and the archiver reports it. That writer cannot know that its ID is below the
 // archive's watermark.
 func (f *facts) belowWatermark(e entry) bool {
-	duringLoss := slices.ContainsFunc(f.faults, func(loss entry) bool {
+	duringLoss := f.allowedBy(func(loss entry) bool {
 		return loss.Since != 0 && e.Began <= loss.Ended && loss.Began <= e.Ended
 	})
 	return !f.hasArchive(e.By) && duringLoss && slices.ContainsFunc(f.losses, func(l entry) bool {
-		return l.Group == "" && !l.Uncertain && l.holds(e.ID) && strings.Contains(l.Text, "below the archive's watermark")
+		return l.Group == "" && !l.Uncertain && l.holds(e.ID) && strings.Contains(l.Text, strayReason)
 	})
 }
 
 // lostWhileYoung reports whether Redis lost a record before the archive had any, and a process with the archive reports
 // it. Such a loss leaves no mark, so a writer without the archive can take it for the first trim.
 func (f *facts) lostWhileYoung(e entry) bool {
-	young := slices.ContainsFunc(f.faults, func(loss entry) bool {
+	young := f.allowedBy(func(loss entry) bool {
 		return f.mayLose(loss, e) && !slices.ContainsFunc(f.all(archivedBatch), func(fold entry) bool { return fold.Ended < loss.Began })
 	})
 	return !f.hasArchive(e.By) && young && slices.ContainsFunc(f.losses, func(l entry) bool {
@@ -112,16 +114,6 @@ func (f *facts) leftArchive(at id) (moment int64, left bool) {
 	return moment, left
 }
 
-// trimmedUnseen reports whether another program may have trimmed a record, and only a few with it.
-func (f *facts) trimmedUnseen(e entry, gone []entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		if fault.Reply != trimming || !f.mayLose(fault, e) {
-			return false
-		}
-		return len(slices.DeleteFunc(slices.Clone(gone), func(e entry) bool { return e.Reply != ok || !f.mayLose(fault, e) })) <= fewTrimmed
-	})
-}
-
 // reportsAreTrue checks that a certain report holds no record of the log, and that a fault explains each report.
 func reportsAreTrue(f *facts) (found []violation) {
 	gone := f.gone()
@@ -129,7 +121,7 @@ func reportsAreTrue(f *facts) (found []violation) {
 		if l.Group != "" && f.stream == briefStream && expiredAt(l.To, l.Ended) {
 			continue
 		}
-		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool { return l.Uncertain || f.storedLate(r, l) })
+		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool { return l.Uncertain || f.lostWhileArchiving(r, l) })
 		if len(there) > 0 {
 			found = append(found, violation{id: there[0].ID, body: there[0].Body, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s, and %d of its records are there", l.By, span(l.After, l.To), len(there))})
 		} else if !f.hasCause(l, gone) {
@@ -137,11 +129,6 @@ func reportsAreTrue(f *facts) (found []violation) {
 		}
 	}
 	return found
-}
-
-// storedLate reports whether Redis lost a record that an archiver had read, and stored a second later or more.
-func (f *facts) storedLate(r record, report entry) bool {
-	return f.lostWhileArchiving(r, report) && !f.archivedBefore(r.ID, report.Ended-second/2)
 }
 
 // hasCause reports whether a fault explains a loss report. In the main stream, where all IDs are
@@ -242,7 +229,7 @@ func lettersAreKept(f *facts) (found []violation) {
 // letterLost reports whether a fault may have taken the letter of a rejection before the archive had a position of its group.
 func (f *facts) letterLost(e entry) bool {
 	e.Ended += 10 * second // the letter follows the rejection
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+	return f.allowedBy(func(fault entry) bool {
 		_, stored := f.positionBefore(e.Group, fault.Began)
 		return !stored && fault.mayUndo(e, e.ID, f.end())
 	})
@@ -264,20 +251,18 @@ func (e entry) holds(at id) bool { return e.After.Less(at) && !e.To.Less(at) }
 
 // lossBetween reports whether Redis may have lost records between two moments.
 func (f *facts) lossBetween(from, to int64) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool { return fault.Since != 0 && fault.Began < to && from < fault.Ended })
+	return f.allowedBy(func(fault entry) bool { return fault.Since != 0 && fault.Began < to && from < fault.Ended })
 }
 
-// inDoubt reports whether a loss report came soon after a restart or rewind of Redis. A process
+// inDoubt reports whether a loss report came soon after a restart of Redis or a data loss. A process
 // without the archive cannot tell that such an event was harmless.
 func (f *facts) inDoubt(l entry) bool {
 	within := 10 * second
 	if f.stream == briefStream {
 		within += cycle.Microseconds() // its actors sleep until the next burst
 	}
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+	return f.allowedBy(func(fault entry) bool {
 		return (fault.Since != 0 || fault.Reply == killingRedis) && fault.Began < l.Ended && !f.hadTime(l.By, within, fault.Ended, l.Ended)
-	}) || slices.ContainsFunc(f.rewinds, func(r entry) bool {
-		return r.Ended < l.Ended+afterEffects && !f.hadTime(l.By, within, r.Ended, l.Ended) && f.explainsRewind(r)
 	})
 }
 

@@ -211,7 +211,7 @@ func TestRules(t *testing.T) {
 		flush          = entry{What: faulted, Since: everything}
 		repeat         = base[1]
 		wipe           = entry{What: faulted, Since: everything, Target: "writer"} // does not interrupt the member
-		rewind         = entry{What: rewound}
+		rollback       = entry{What: recovered, By: "keeper.1", Diverged: true}
 		finished       = entry{What: positioned, Group: "a", ID: one.ID}
 		lowered        = entry{What: positioned, Group: "a"}
 		gone           = func(by string) entry { return entry{What: appended, By: by, Reply: ok, ID: hole, Body: "gone"} }
@@ -302,10 +302,8 @@ func TestRules(t *testing.T) {
 		{"a group repeats after a fault of another process", then(faultOf("writer", 0), repeat), fewRedeliveries},
 		{"a group repeats long before a fault", then(repeat, faultOf("member", 20*second)), fewRedeliveries},
 		{"a group repeats after a clean stop", then(entry{What: stopped, Reply: ok}, entry{What: faulted, Reply: stopping, Target: "member", Began: -10}, repeat), fewRedeliveries},
-		{"a rewind follows a fault of the archiver", then(faultOf("keeper", 0), entry{What: rewound}, repeat), ""},
-		{"a rewind follows a fault of another process", then(faultOf("writer", 0), entry{What: rewound}, repeat), fewRedeliveries},
-		{"a rewind lowers the position just before a loss", thenSorted(finished, faultOf("keeper", 0), rewind, repeat, wipe, lowered, repeat), ""},
-		{"the position still covers a rewound record at a loss", thenSorted(finished, faultOf("keeper", 0), rewind, repeat, wipe, finished, repeat), keptPositions},
+		{"a rollback follows a loss", then(wipe, rollback, repeat), ""},
+		{"a rollback follows a fault of the archiver", then(faultOf("keeper", 0), rollback, repeat), fewRedeliveries},
 		{"the position is lowered only after a loss", thenSorted(finished, wipe, lowered, repeat), keptPositions},
 
 		{"a follower lacks a record", func(h []entry) []entry { return slices.Delete(h, 3, 4) }, everyFollower},

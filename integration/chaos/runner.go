@@ -20,8 +20,7 @@ type plan struct {
 	persistence string
 	// cluster is true if the archive has three nodes; else it is one file.
 	cluster bool
-	// commit is true if the processes with the archive append to all streams with Commit
-	// durability.
+	// commit is true if all archived streams have Commit durability.
 	commit bool
 	// lowMemory is true if the in-process Redis has so little memory that it evicts archived records.
 	lowMemory bool
@@ -97,13 +96,17 @@ func (s *runner) process(name string, command func(int) *exec.Cmd) *process {
 	return p
 }
 
-// jobs are the workers of the system. Four processes append to the archived streams, and one has a
-// stream without an archive. A directory plan has only one worker.
+// jobs are the workers of the system. With Commit, only processes with the archive can append to the
+// archived streams, and the others open them read-only. One worker has a stream without an archive.
+// A directory plan has only one worker.
 func (s *runner) jobs() []job {
 	const fold = 100
 	first := job{By: "member-1", Groups: groups, Writers: 1}
 	second := job{By: "member-2", Groups: []string{"a", deadGroup}, Writers: 1}
 	plain := job{By: "plain", Stream: plainStream, Groups: []string{"a"}, Writers: 1, Keep: s.keep}
+	if s.commit {
+		first.Writers, second.Writers = 0, 0
+	}
 	if s.plan.cluster {
 		return []job{
 			{By: "writer-1", Archive: s.archive, Writers: 2, Keep: s.keep, ArchiveBatch: fold, Commit: s.commit, Erase: true},
@@ -115,6 +118,10 @@ func (s *runner) jobs() []job {
 	keeper := job{
 		By: "keeper", Archive: "file:" + filepath.Join(s.dir, "archive", "archive.db"), Writers: 2, Keep: s.keep, ArchiveBatch: fold, Commit: s.commit,
 		Read: true, Erase: true, Backup: filepath.Join(s.dir, "backup"),
+	}
+	if hasServer(s.setup) && s.commit {
+		keeper.Writers = 4
+		return []job{keeper, first, second, plain}
 	}
 	if hasServer(s.setup) {
 		return []job{keeper, {By: "writer", Writers: 2}, first, second, plain}
@@ -164,6 +171,11 @@ func (s *runner) start(ctx context.Context) (err error) {
 	}); err != nil {
 		return s.abort("chaos", stuck, err)
 	}
+	if s.commit { // a group is durable only once its first position is archived
+		if err := s.awaitPositions(ctx); err != nil {
+			return err
+		}
+	}
 	if s.random.IntN(2) == 0 { // or else the first fault comes in the first second
 		defer pause(ctx, s.randomDuration(0, 2*time.Second))
 	}
@@ -196,24 +208,38 @@ func (s *runner) stop() {
 	}
 }
 
-// injectFaults injects one fault after another for the duration d, and waits for recovery after
-// each.
+// injectFaults injects faults for the duration d, and waits for recovery after each fault or pair.
 func (s *runner) injectFaults(ctx context.Context, d time.Duration) error {
 	for end := time.Now().Add(d); (time.Now().Before(end) || len(s.schedule.due) > 0) && ctx.Err() == nil; {
-		f := s.schedule.next()
-		e := entry{By: "chaos", What: faulted, Reply: f.name, Began: now()}
-		err := s.inject(ctx, f, &e)
-		e.Ended = now()
-		s.history.add(e)
-		if err != nil {
-			return fmt.Errorf("%s: %w", f.name, err)
+		if err := s.injectNext(ctx); err != nil {
+			return err
 		}
-		if err := s.awaitRecovery(ctx, e.Ended); err != nil {
+		if err := s.awaitRecovery(ctx, now()); err != nil {
 			return err
 		}
 		pause(ctx, s.randomDuration(0, time.Second))
 	}
 	return ctx.Err()
+}
+
+func (s *runner) injectNext(ctx context.Context) error {
+	f := s.schedule.next()
+	companion, overlaps := s.schedule.companionOf(f)
+	if overlaps {
+		return s.injectTogether(ctx, f, companion)
+	}
+	return s.injectAndRecord(ctx, f)
+}
+
+func (s *runner) injectAndRecord(ctx context.Context, f fault) error {
+	e := entry{By: "chaos", What: faulted, Reply: f.name, Began: now()}
+	err := s.inject(ctx, f, &e)
+	e.Ended = now()
+	s.history.add(e)
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.name, err)
+	}
+	return nil
 }
 
 // awaitRecovery waits until each writer has had an append acknowledged that began after a
@@ -376,12 +402,12 @@ func (s *runner) checkHistory() verdict {
 	return v
 }
 
-// planOf returns the plan of a seed. With a redis-server, every third seed has Commit.
+// planOf returns the plan of a seed. With a redis-server, two of three seeds have Commit.
 func (o options) planOf(seed uint64) plan {
 	if o.inProcess {
 		return directoryPlans[seed%uint64(len(directoryPlans))]
 	}
 	p := plans[seed%uint64(len(plans))]
-	p.commit = seed%3 == 1
+	p.commit = seed%3 != 2
 	return p
 }

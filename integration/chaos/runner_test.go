@@ -63,6 +63,8 @@ func TestLongChaos(t *testing.T) {
 	}
 	if o.inProcess {
 		required = append(required, "accounts_from_snapshots", "evicted")
+	} else {
+		required = append(required, "rollbacks", "overlapping_faults", "reads_without_archive")
 	}
 	for _, name := range required {
 		if sum.Coverage[name] == 0 {

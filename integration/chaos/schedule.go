@@ -11,10 +11,10 @@ import (
 type schedule struct {
 	// due are the faults that the seed has to cause, however long that takes. They come first.
 	due []fault
-	// The other faults are drawn from two decks, so that no fault recurs before the rest of its
+	// The other faults are drawn from decks, so that no fault recurs before the rest of its
 	// deck has been used.
-	common, targeted deck
-	drawn            int
+	common, targeted, slowWrites, companions deck
+	drawn                                    int
 }
 
 // deck returns its faults in random order, and reshuffles them when all have been drawn.
@@ -43,18 +43,20 @@ func (o options) scheduleOf(seed uint64, machine setup) (*schedule, error) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	machine.plan = o.planOf(seed)
 	s := &schedule{
-		common:   deck{all: o.possible(faults, machine), random: random},
-		targeted: deck{all: o.possible(targetedFaults, machine), random: random},
+		common:     deck{all: o.possible(faults, machine), random: random},
+		targeted:   deck{all: o.possible(targetedFaults, machine), random: random},
+		slowWrites: deck{all: o.possible(slowWriteFaults, machine), random: random},
+		companions: deck{all: o.possible(companionFaults, machine), random: random},
 	}
 	if o.allFaults {
 		s.due = shuffled(o.deal(machine)[seed], random)
 	} else if long := o.possible(outages, machine); len(long) > 0 && (o.long() || o.fault != "") {
 		s.common.left = shuffled(append(slices.Clone(s.common.all), long[random.IntN(len(long))]), random)
 	}
-	if len(s.common.all)+len(s.targeted.all) == 0 {
+	if s.isEmpty() {
 		s.common.all = o.possible(outages, machine)
 	}
-	if len(s.common.all)+len(s.targeted.all) == 0 {
+	if s.isEmpty() {
 		return nil, fmt.Errorf("--fault %q names no fault that is possible here (%s); see faults.go, or use another seed", o.fault, machine.plan)
 	}
 	return s, nil
@@ -66,11 +68,28 @@ func (s *schedule) next() fault {
 		s.due = s.due[1:]
 		return f
 	}
+	turns := []*deck{&s.common, &s.targeted, &s.slowWrites, &s.common, &s.common, &s.targeted, &s.common, &s.slowWrites, &s.common}
+	turns = slices.DeleteFunc(turns, func(d *deck) bool { return len(d.all) == 0 })
+	turn := turns[s.drawn%len(turns)]
 	s.drawn++
-	if len(s.targeted.all) > 0 && (s.drawn%3 == 2 || len(s.common.all) == 0) {
-		return s.targeted.draw()
+	return turn.draw()
+}
+
+func (s *schedule) isEmpty() bool {
+	return len(s.common.all)+len(s.targeted.all)+len(s.slowWrites.all) == 0
+}
+
+// companionOf chooses a second fault for two of three faults of Redis.
+func (s *schedule) companionOf(f fault) (companion fault, ok bool) {
+	hitsRedis := slices.ContainsFunc(slices.Concat(redisFaults, slowWriteFaults), func(other fault) bool { return other.name == f.name })
+	if !hitsRedis || len(s.companions.all) == 0 {
+		return fault{}, false
 	}
-	return s.common.draw()
+	alone := s.companions.random.IntN(3) == 0
+	if alone {
+		return fault{}, false
+	}
+	return s.companions.draw(), true
 }
 
 // possible returns the faults that a setup allows and --fault selects.
@@ -82,7 +101,7 @@ func (o options) possible(list []fault, in setup) []fault {
 }
 
 // allKinds returns every kind of fault, the slow ones first.
-func allKinds() []fault { return slices.Concat(outages, targetedFaults, faults) }
+func allKinds() []fault { return slices.Concat(outages, slowWriteFaults, targetedFaults, faults) }
 
 // deal assigns each kind of fault to the seed with the fewest faults among those whose plan
 // supports it.

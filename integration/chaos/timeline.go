@@ -13,6 +13,8 @@ import (
 const (
 	// afterEffects is how long a disruption may still affect a process after it has ended.
 	afterEffects = 3 * second
+	// recoveryTime is how long undisturbed processes may need to notice a data loss and recover from it.
+	recoveryTime = 3 * second
 	// longStall is the shortest stall or append that counts as a disruption.
 	longStall = second / 2
 )
@@ -38,8 +40,6 @@ type timeline struct {
 	stalls     []entry
 	// appends are the successful ones of each incarnation, in the order of their replies.
 	appends map[string][]period
-	// starts are those of the processes with the archive, from their first entry until all streams are open.
-	starts []period
 	// onDirectory is true for the history of a directory plan.
 	onDirectory bool
 	// stoppedCleanly contains the incarnations whose Stop succeeded.
@@ -57,18 +57,10 @@ func timelineOf(entries []entry) *timeline {
 	t.stoppedCleanly = map[string]bool{}
 	t.freezes = map[string][]period{}
 	unwellSince := map[string]int64{}
-	firstSeen := map[string]int64{}
 	var lastStop entry
 	for _, e := range entries {
 		who := owner(e.By)
-		if _, seen := firstSeen[e.By]; !seen {
-			firstSeen[e.By] = e.Ended
-		}
 		switch e.What {
-		case started:
-			if t.hasArchive(e.By) {
-				t.starts = append(t.starts, period{firstSeen[e.By], e.Ended})
-			}
 		case assigned:
 			t.jobs[who] = *e.Job
 			t.onDirectory = t.onDirectory || e.Job.Dir != ""
@@ -125,16 +117,12 @@ func byBeginning(a, b disruption) int { return cmp.Compare(a.from, b.from) }
 // hasArchive reports whether a process has the archive. by is a worker or one of its incarnations.
 func (t *timeline) hasArchive(by string) bool { return t.jobs[owner(by)].Archive != "" }
 
-// restorableAt returns when groups could be restored after a loss: at its end, or once a process with the archive
-// that was starting then had opened its streams.
-func (t *timeline) restorableAt(loss entry) int64 {
-	at := loss.Ended
-	for _, start := range t.starts {
-		if start.from < loss.Ended+afterEffects {
-			at = max(at, start.to)
-		}
-	}
-	return at
+// soonAfter reports whether a call ran during a fault, or before the processes had time to recover from it.
+func (t *timeline) soonAfter(fault, call entry) bool {
+	involved := append(t.workers(func(j job) bool { return j.ArchiveBatch > 0 }), call.By)
+	return fault.Began <= call.Ended && slices.ContainsFunc(involved, func(by string) bool {
+		return !t.hadTime(by, recoveryTime, fault.Ended, call.start())
+	})
 }
 
 // reaches reports whether a disruption affects a process.

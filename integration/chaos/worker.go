@@ -58,11 +58,6 @@ func (j job) consumesLog() bool { return j.Stream == "" && len(j.Groups) > 0 }
 // hasEntities reports whether the worker runs the entities of ledgerStream. They need the archive.
 func (j job) hasEntities() bool { return j.ArchiveBatch > 0 }
 
-// commits reports whether the worker's appends to a stream wait for the archive.
-func (j job) commits(stream string) bool {
-	return j.Commit || j.ArchiveBatch > 0 && stream == briefStream
-}
-
 // streams returns the streams that the worker opens.
 func (j job) streams() []string {
 	switch {
@@ -148,6 +143,10 @@ func runWorker(text string) error {
 				w.reportDeadLetters(ctx)
 				w.reportArchived(ctx)
 				w.report(entry{What: reread})
+			case writeHeld:
+				w.sys.slow.hold()
+			case writeReleased:
+				w.sys.slow.release()
 			case letters:
 				w.reportDeadLetters(ctx)
 			}
@@ -240,6 +239,9 @@ func (w *worker) start(ctx, write context.Context) {
 	}
 	if w.Archive != "" {
 		go w.watchMark(ctx)
+	}
+	if w.Archive == "" && w.consumesLog() {
+		go w.readRecent(write)
 	}
 	go w.watchHealth(ctx)
 	go watchStalls(ctx, w.report)
@@ -394,6 +396,15 @@ func (w *worker) readWindows(ctx context.Context) {
 		}
 		after, to := bounds(from, from.Add(2*time.Second))
 		w.read(ctx, entry{Way: anyWholeWay(), After: after, To: to})
+	}
+}
+
+// readRecent reads and follows the newest records, which is possible without the archive.
+func (w *worker) readRecent(ctx context.Context) {
+	for ; ctx.Err() == nil; pause(ctx, 400*time.Millisecond) {
+		after, _ := bounds(time.Now().Add(-rand.N(time.Second)), time.Now())
+		stream, way := []string{"", keyedStream}[rand.IntN(2)], []string{byRead, byReverse, byFollow}[rand.IntN(3)]
+		w.read(ctx, entry{Stream: stream, Way: way, After: after, To: lastID})
 	}
 }
 

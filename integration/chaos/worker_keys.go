@@ -60,6 +60,10 @@ func (w *worker) race(ctx context.Context, caller int) {
 			e.Body, e.After, last[e.Key] = e.Body+"/2", reply.To, reply.To
 			reply = w.request(calls, e)
 		}
+		if reply.Reply == uncertain && e.IdempotencyKey != "" {
+			e.Body += "/retry"
+			reply = w.request(calls, e)
+		}
 		if reply.Reply == ok {
 			last[e.Key], done = reply.ID, ctx.Err() != nil
 		}
@@ -81,12 +85,17 @@ func idempotent(e entry, n int64) entry {
 }
 
 // request sends an atomic append. It is recorded first, because the process may not see the reply.
+// An uncertain append is resolved in the background, so that the race continues while the archive is slow.
 func (w *worker) request(ctx context.Context, e entry) entry {
 	e.What, e.Began = requested, now()
 	w.report(e)
-	call, cancel := context.WithTimeout(ctx, 3*time.Second)
+	call, cancel := context.WithTimeout(ctx, []time.Duration{3 * round, 3 * round, 3 * time.Second}[rand.IntN(3)])
 	defer cancel()
-	e = w.resolved(ctx, w.sys.appendAtomic(call, e))
+	e = w.sys.appendAtomic(call, e)
+	if e.Reply == uncertain {
+		w.writing.Go(func() { w.reportOutcome(w.resolved(ctx, e)) })
+		return e
+	}
 	w.reportOutcome(e)
 	return e
 }
