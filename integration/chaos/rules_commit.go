@@ -9,8 +9,8 @@ import (
 // These rules apply only to streams with Commit durability. They compare each reply with the next
 // observed watermark, so they find an early reply even if no fault loses its record.
 
-// withCommit applies a check to the streams that have Commit durability.
-func withCommit(c check) check {
+// ifCommit applies a check to the streams that have Commit durability.
+func ifCommit(c check) check {
 	return on(func(f *facts) []violation {
 		if !f.commit {
 			return nil

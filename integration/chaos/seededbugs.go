@@ -36,14 +36,33 @@ type sourceBug struct {
 
 var sourceBugs = map[string]sourceBug{
 	// The atomic appends of a lost connection are not fenced.
-	"no-fence": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.atomicConnToken)", `func() error {
+	"no-fence": {single, "actors/publisher/resolver.go", "s.w.conn.Fence(s.atomicConnToken)", `func() error {
 		if ON {
 			return nil
 		}
 		return TEXT
 	}()`},
-	// The index of keys of a Redis that has forgotten records is trusted.
-	"no-floor": {noForks, "actors/publisher/reconnect.go", "w.newestAtConnect = w.newest", "if !ON { TEXT }"},
+	// Atomic appends ignore the epoch, and so trust the key index of a Redis that has lost records.
+	"unchecked-append": {noForks, "internal/redis/redislog/scripts.go", "b.WriteString(line)", `if ON && names[len(names)-1] == "atomic" && strings.HasPrefix(line, "local has_epoch") {
+		line = "local has_epoch = phase == 'ready'\n"
+	}
+	TEXT`},
+	// The epoch check ignores the replication ID, and so misses a restart or a failover.
+	"no-server-check": {keptPositions, "internal/redis/redislog/scripts.go", "return b.String()", `if ON {
+		return strings.Replace(b.String(), "stored[2] ~= replication_id()", "false", 1)
+	}
+	TEXT`},
+	// With Commit, a reader does not hold a record until it is archived.
+	"no-hold": {committedReads, "internal/engine/recovery/decide.go", "now.Published.Less(id)", "!ON && TEXT"},
+	// A held record is released when the watermark of another epoch passes it.
+	"stale-hold": {committedReads, "internal/engine/recovery/decide.go", "!now.Continues(read)", "!ON && TEXT"},
+	// A rollback keeps the atomic appends that were checked against the wrong history.
+	"no-undo": {noForks, "internal/engine/recovery/procedure.go", "case Undo:", `TEXT
+	if ON {
+		return nil
+	}`},
+	// Recovery does not roll Redis back after a late archive write.
+	"no-rollback": {everyGroup, "internal/engine/recovery/decide.go", "!matches", "!ON && TEXT"},
 	// An ordered group passes the entries that a late read has taken.
 	"no-gap-check": {keyOrder, "actors/streamconsumer/ordered.go", "m.followsOn(read)", "(ON || TEXT)"},
 	// One trim in ten goes one record past the watermark.
@@ -54,8 +73,8 @@ var sourceBugs = map[string]sourceBug{
 	}
 	TEXT`},
 	// The first idempotency key after a reconnect is ignored.
-	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic, w.newestAtConnect)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.IdempotencyKey != "" && bugFirstUse([2]any{w, n}) {
-		r.atomic.IdempotencyKey = ""
+	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic.request, r.atomic.verification, w.newestAtConnect)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.request.IdempotencyKey != "" && bugFirstUse([2]any{w, n}) {
+		r.atomic.request.IdempotencyKey = ""
 	}
 	TEXT`},
 	// A read with a lower bound skips one record between the bucket and the archive.
@@ -108,15 +127,15 @@ var sourceBugs = map[string]sourceBug{
 		r.Groups["a"] = redislog.Position{}
 	}`},
 	// A restore omits the group of FromNew.
-	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Next.Epoch = rand.Text()", `TEXT
-	if ON && len(current.Lost) == 0 {
+	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Postponed = map[string]redislog.Position{}", `TEXT
+	if ON {
 		delete(r.Groups, "n")
 	}`},
 	// A restore ends a pause.
 	"no-pause": {keptPause, "runtime/internal/positions/restore.go", "position.Unfinished = nil", `TEXT
 	position.Paused = position.Paused && !ON`},
 	// A position covers the pending records.
-	"no-pending": {truePositions, "runtime/internal/positions/keeper.go", "prev := k.newest", `TEXT
+	"no-pending": {truePositions, "runtime/internal/positions/keeper.go", "requested := current.Version != k.newest.id", `TEXT
 	for group, at := range current.Groups {
 		if ON {
 			at.Unfinished = nil
@@ -124,11 +143,14 @@ var sourceBugs = map[string]sourceBug{
 		current.Groups[group] = at
 	}`},
 	// A restore of idempotency keys adds none.
-	"no-key-restore": {oneID, "runtime/idempotency.go", "restore.After.Less(w)", "!ON && TEXT"},
+	"no-key-restore": {oneID, "internal/engine/recovery/procedure.go", "case RestoreKeys:", `TEXT
+	if ON {
+		return nil
+	}`},
 	// A repeat says that it has written the records.
-	"no-repeat": {trueDuplicates, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)", "!ON && TEXT"},
+	"no-repeat": {trueDuplicates, "actors/publisher/atomic.go", "Duplicate: true", "Duplicate: !ON"},
 	// A repeat with other records is acknowledged.
-	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
+	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "reply.Outcome = Mismatch", "if !ON { TEXT }"},
 	// Handlers see the reserved field.
 	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = wire.HideReserved(r.Fields)", "if !ON { TEXT }"},
 	// An entity refuses, and answers a read, without asking the log.

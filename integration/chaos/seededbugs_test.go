@@ -13,10 +13,11 @@ import (
 // TestSeededBugsAreFound takes minutes, so it has a build tag. Seeded bugs share a chaos test if none of them can break
 // the rule of another. Some act only by chance, so a seeded bug that is not found gets further seeds.
 func TestSeededBugsAreFound(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())      // a chaos test with violations keeps its logs
-	withFile := []uint64{5, 13, 21, 29}  // an archive file needs the least CPU
-	withNodes := []uint64{2, 18, 26, 42} // two processes have entities
-	withBatch := []uint64{1, 5, 9, 13}   // among the directory plans
+	t.Setenv("TMPDIR", t.TempDir())        // a chaos test with violations keeps its logs
+	withFile := []uint64{5, 29, 53, 77}    // an archive file needs the least CPU
+	withNodes := []uint64{2, 26, 50, 74}   // two processes have entities
+	withCommit := []uint64{13, 21, 37, 45} // these have an archive file too
+	withBatch := []uint64{1, 5, 9, 13}     // among the directory plans
 	tried := 0
 	for _, test := range []struct {
 		name, faults string
@@ -25,8 +26,12 @@ func TestSeededBugsAreFound(t *testing.T) {
 	}{
 		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}, withFile},
 		{"late", arrivingLate, []string{"no-fence", "no-gap-check", "long-trim"}, withFile},
-		{"losses", forgetting, []string{"no-floor", "no-report"}, withFile},
-		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "no-wait", "reserved-field"}, withFile},
+		{"losses", forgetting, []string{"unchecked-append", "no-report"}, withFile},
+		{"epoch", forgetting, []string{"no-server-check"}, withCommit},
+		{"commit", slowAcrossWipe, []string{"no-hold", "no-wait"}, withCommit},
+		{"hold", slowAcrossWipe, []string{"stale-hold", "no-undo"}, withCommit},
+		{"rollback", slowAcrossFailover, []string{"no-rollback"}, withCommit},
+		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "reserved-field"}, withFile},
 		{"claims", "cut connections", []string{"no-pending", "no-repeat"}, withFile},
 		{"refusals", "cut connections", []string{"unconfirmed", "declined-repeat"}, withNodes},
 		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
