@@ -220,7 +220,9 @@ func (a *blockEndRecorder) Append(ctx context.Context, stream evtlog.StreamName,
 		if err := c.Check(); err != nil {
 			return none, err
 		}
-		a.ends.Store(c.Last, true)
+		if stream == name {
+			a.ends.Store(c.Last, true)
+		}
 	}
 	return a.Archive.Append(ctx, stream, prev, records)
 }

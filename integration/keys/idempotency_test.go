@@ -390,6 +390,11 @@ func (a *lateArchive) Append(ctx context.Context, stream evtlog.StreamName, prev
 	return a.Archive.Append(context.WithoutCancel(ctx), stream, prev, records)
 }
 
+func (a *lateArchive) hasReached(t *testing.T, id evtlog.ID) bool {
+	w, err := a.Watermark(t.Context(), name)
+	return err == nil && !w.Less(id)
+}
+
 // delayNext blocks the next write until release is called. reached is closed when that write arrives.
 func (a *lateArchive) delayNext(t *testing.T) (reached <-chan struct{}, release func()) {
 	entered, released := make(chan struct{}), make(chan struct{})
@@ -421,6 +426,7 @@ func TestLateArchiveWriteUndoesTheAppendsThatMissedIt(t *testing.T) {
 			appendAfter(t, s, older)
 			plain.first(t, other, "request")
 			release()
+			wait.For(t, "the late write", func() bool { return store.hasReached(t, id) })
 			archiveAll(t, s)
 			plain.wantDuplicate(t, s, "request", id)
 			plain.wantDuplicate(t, other, "request", id)
@@ -457,6 +463,7 @@ func TestAppendWhoseReplyAndRecordAreLostIsUncertain(t *testing.T) {
 		cancel()
 	}
 	release()
+	wait.For(t, "the late write", func() bool { return store.hasReached(t, uncertain.ID) })
 	archiveAll(t, s)
 	check(t, s.Resolve(ctx, uncertain.ID))
 	wantRecords(t, s, older, uncertain.ID, later)

@@ -637,11 +637,8 @@ func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 	srv.Restart()
 
 	blind := open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true})
-	next, stop := iter.Pull2(runtime.FollowPages(ctx, blind, kept))
-	defer stop()
-	_, err, _ := next()
-	check(t, err)
-	waitForLiveReader(t, srv)
+	_, _, err := blind.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IfLast: &kept}, event)
+	wantError(t, err, evtlog.ErrRecovering)
 	writer = open(t, srv.URL(), cfg)
 	check(t, writer.ArchiveAndTrim(ctx))
 	newest := put(t, writer, "bob")
@@ -652,6 +649,8 @@ func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, _, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IfLast: &kept}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
+	next, stop := iter.Pull2(runtime.FollowPages(ctx, blind, kept))
+	defer stop()
 	_, err, _ = next()
 	wantError(t, err, evtlog.ErrUnreachable)
 	if got := read(t, blind, evtlog.Window{After: lost}); !slices.Equal(got, []evtlog.ID{newest}) {
@@ -699,7 +698,9 @@ func TestNewConnectionIsNotTakenForARestart(t *testing.T) {
 		addr, _, _ := strings.Cut(strings.TrimPrefix(url, "redis://"), "/")
 		proxy := faultproxy.Start(t, addr)
 		store := &countingWatermarks{Archive: archivetest.NewMemory()}
-		put(t, open(t, url, runtime.StreamConfig{}), "ada")
+		writer := open(t, url, runtime.StreamConfig{Archive: store.Archive})
+		put(t, writer, "ada")
+		check(t, writer.Close(ctx))
 		s := open(t, proxy.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
 		_, err := s.Admin().End(ctx)
 		check(t, err)
