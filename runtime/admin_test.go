@@ -274,7 +274,7 @@ func TestTrimWithoutAnArchiveIsALossOnlyForAGroupThatIsBehind(t *testing.T) {
 	writer.rt.observers.add(observe)
 	detector := lossdetector.New("q/s", writer.redis, nil, observe)
 	ctx := wait.Context(t)
-	if _, err := writer.redis.Group("g").Create(ctx, redislog.NewAbove(evtid.ID{})); err != nil {
+	if _, err := writer.redis.Group("g").Create(ctx, redislog.Newest()); err != nil {
 		t.Fatal(err)
 	}
 	var ids []evtid.ID

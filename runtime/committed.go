@@ -8,7 +8,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/notice"
 )
 
 // With Commit durability, the log that users see is the archive. A record that only Redis stores
@@ -73,53 +72,4 @@ func (s *Stream) publisherArchiveWait() func(context.Context, evtid.ID) error {
 		return nil
 	}
 	return func(ctx context.Context, id evtid.ID) error { return s.confirm(ctx, id, nil) }
-}
-
-// handlerArchiveWait returns the function with which a consumer waits for the archive before it
-// calls a handler, or nil if handlers do not wait.
-func (g *Group) handlerArchiveWait() func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error) {
-	if !g.stream.holdsDeliveries {
-		return nil
-	}
-	return g.awaitRecords
-}
-
-// awaitRecords waits until the records are archived. gone lists the records that the archive has
-// passed without storing, and missing lists those that Redis has lost and the archive has not
-// reached. Checking the watermark is not enough, because the watermark also moves past records that
-// Redis has lost.
-func (g *Group) awaitRecords(ctx context.Context, ids []evtid.ID) (gone, missing []evtid.ID, err error) {
-	ids = g.stream.waiters.Unconfirmed(ids)
-	for i, result := range g.stream.awaitArchive(ctx, ids...) {
-		switch {
-		case errors.Is(result, evtlog.ErrNotArchived):
-			gone = append(gone, ids[i])
-		case errors.Is(result, errMissingEverywhere):
-			missing = append(missing, ids[i])
-		case result != nil:
-			return nil, nil, result
-		}
-	}
-	return gone, missing, g.reportExpired(ctx, gone)
-}
-
-// reportExpired reports the records that the group skips although their appends may have succeeded.
-func (g *Group) reportExpired(ctx context.Context, gone []evtid.ID) error {
-	if len(gone) == 0 {
-		return nil
-	}
-	s := g.stream
-	f, err := s.archive.Floor(ctx, s.name)
-	if err != nil {
-		return err
-	}
-	for _, id := range gone {
-		if !f.Deleted.Less(id) {
-			s.rt.cfg.Observer.Emit(notice.Lost{
-				Stream: s.name, Group: g.name, After: id.Prev(), To: id,
-				Reason: "the record expired or was deleted while the group waited for the archive",
-			})
-		}
-	}
-	return nil
 }

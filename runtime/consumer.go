@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
@@ -29,8 +30,8 @@ type Consumer struct {
 // You can consume a read-only stream without its archive. Trimmed records are then fetched by any
 // other process that writes or consumes the stream with the archive.
 //
-// If Redis is new or has restarted, a consumer with an archive joins only after the archive has
-// replied, because the group's position may have to be restored.
+// If Redis is new or has restarted, the consumer of an archived stream joins only after a process with
+// the archive has recovered the stream, because the group's position may have to be restored.
 //
 // With [Commit] durability, creating a group with [evtlog.FromNew] waits until the skipped records
 // are archived, so that a subsequent read returns them. After six seconds, Consume logs a warning
@@ -57,13 +58,13 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
 		return nil, err
 	}
-	archived, startsAtEnd := g.archivedBefore(ctx, cfg.Start)
+	startsAtEnd := cfg.Start == evtlog.FromNew && s.isArchived() && !g.isInRedis(ctx)
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, BatchHandler: batchHandler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, FetchSize: cfg.FetchSize, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
-		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
-	}, s.redis, s.dead().append, g.handlerArchiveWait())
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archiving: memberArchiving{s}, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
+	}, s.redis, s.dead().append)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +75,7 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("cannot start a consumer in group %s: %w", g.path(), err)
 	}
-	if startsAtEnd && s.hidesUnarchived() {
+	if startsAtEnd {
 		g.awaitSkipped(ctx)
 	}
 	if s.role != writerRole {
@@ -89,38 +90,42 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 // [evtlog.FromNew].
 const startWatermarkTimeout = 6 * time.Second
 
-// archivedBefore returns the archive's watermark if the group is about to be created at the end of
-// the log. An empty Redis does not know where the log ends until the archiver has run. If the
-// archive does not reply, the result is the zero ID, and the group may also receive old records.
-func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) (archived evtlog.ID, startsAtEnd bool) {
-	s := g.stream
-	if start != evtlog.FromNew || s.archive == nil {
-		return evtlog.ID{}, false
-	}
-	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
-	defer cancel()
-	if _, err := s.redis.Group(g.name).LiveInfo(ctx); err == nil {
-		return evtlog.ID{}, false
-	}
-	w, err := s.archive.Watermark(ctx, s.name)
-	if err != nil {
-		return evtlog.ID{}, true
-	}
-	return w, true
+// isInRedis reports whether Redis is known to have the group.
+func (g *Group) isInRedis(ctx context.Context) bool {
+	_, err := g.stream.redis.Group(g.name).LiveInfo(ctx)
+	return err == nil
 }
 
 // awaitSkipped waits until reads return the records that a new group has skipped. The group starts at
-// the end of the stream in Redis, whereas reads end at the watermark.
+// the end of the stream in Redis, whereas reads with Commit durability end at the watermark.
 func (g *Group) awaitSkipped(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
 	defer cancel()
 	s := g.stream
-	last, err := s.redis.Last(ctx)
-	if err == nil {
-		err = s.awaitVisible(ctx, last)
-	}
-	if err != nil {
+	if err := s.awaitNewestVisible(ctx); err != nil {
 		s.rt.cfg.Logger.Warn("new group may have skipped records that are not readable yet", "stream", s.name, "group", g.name, "err", err)
+	}
+}
+
+// awaitNewestVisible waits until users may see the record that is now the newest in Redis.
+func (s *Stream) awaitNewestVisible(ctx context.Context) error {
+	newest, err := s.redis.PageBefore(ctx, evtid.ID{}, evtid.Max, 1)
+	if len(newest) == 0 {
+		return err
+	}
+	for {
+		state, err := s.awaitGroups(ctx)
+		switch {
+		case err != nil:
+			return err
+		case isVisible(newest[0].ID, state):
+			return nil
+		case s.archive != nil:
+			return s.awaitVisible(ctx, newest[0].ID)
+		}
+		if err := supervise.Wait(ctx, drainPoll); err != nil {
+			return err
+		}
 	}
 }
 
@@ -170,11 +175,6 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	}
 	if err := s.serveLaggingGroups(ctx); err != nil { // in case no writer runs
 		return err
-	}
-	if s.role == deadLetterRole && s.holdsDeliveries { // the letters of a ReadOnly stream may have no archiver yet
-		if err := s.start(ctx, s.archiver.Spec()); err != nil {
-			return err
-		}
 	}
 	defer s.activity.Touch() // a new group may need records from the archive
 	spec := c.actor.Spec()

@@ -33,7 +33,6 @@ func (s *Stream) newDeadStream() *deadStream {
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
 	log := s.rt.newStream(s.ended, cfg, s.node, s)
 	log.prefix = s.prefix + "dead/"
-	log.holdsDeliveries = s.holdsDeliveries || s.rt.inProcess()
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},

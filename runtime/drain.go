@@ -2,11 +2,14 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // drainPoll is the time between two checks of the groups while draining.
@@ -31,14 +34,14 @@ func drain(ctx context.Context, consumers func() []*Consumer) error {
 	for {
 		d := drainSet(consumers())
 		behind, err := d.unfinishedGroup(ctx)
-		if err != nil {
+		if err != nil && !errors.Is(err, evtlog.ErrRecovering) {
 			return fmt.Errorf("cannot drain group %s: %w%s", behind, err, d.lastFailure(behind))
 		}
 		if behind == "" {
 			return nil
 		}
-		if err := supervise.Wait(ctx, drainPoll); err != nil {
-			return fmt.Errorf("group %s is still behind: %w%s", behind, err, d.lastFailure(behind))
+		if ended := supervise.Wait(ctx, drainPoll); ended != nil {
+			return fmt.Errorf("group %s is still behind: %w%s", behind, errors.Join(ended, err), d.lastFailure(behind))
 		}
 	}
 }
@@ -85,7 +88,12 @@ func (d drainSet) unfinishedGroup(ctx context.Context) (string, error) {
 // first unfinished group.
 func (d drainSet) checkGroups(ctx context.Context) (tops []evtid.ID, behind string, err error) {
 	for _, m := range d {
-		top, done, err := m.caughtUp(ctx)
+		var top evtid.ID
+		var done bool
+		err := m.group.stream.withGroups(ctx, func() (err error) {
+			top, done, err = m.caughtUp(ctx)
+			return err
+		})
 		if err != nil {
 			return nil, m.group.path(), err
 		}
@@ -115,17 +123,33 @@ func (c *Consumer) caughtUp(ctx context.Context) (top evtid.ID, done bool, err e
 // finishedThrough reports whether the group has read all records up to top and has none left to
 // finish. position is valid only if done is true.
 func (g *Group) finishedThrough(ctx context.Context, top evtid.ID) (position evtid.ID, done bool, err error) {
-	groups, err := g.stream.redis.Groups(ctx)
+	group := g.stream.redis.Group(g.name)
+	info, err := group.Info(ctx)
+	if errors.Is(err, evtlog.ErrNoGroup) {
+		return position, false, nil // the members create the group again
+	}
 	if err != nil {
 		return position, false, err
 	}
-	for _, info := range groups {
-		if info.Name == g.name && finished(top, info.LastDelivered, info.Pending) {
-			signals, err := g.stream.redis.Group(g.name).Signals(ctx)
-			return info.LastDelivered, !signals.Redrive, err
-		}
+	done, err = g.hasFinished(ctx, info, top)
+	if !done {
+		return position, false, err
 	}
-	return position, false, nil
+	signals, err := group.Signals(ctx)
+	return info.LastDelivered, !signals.Redrive, err
+}
+
+// hasFinished reports whether the group has acknowledged all records up to top. The group may never
+// reach top itself, because recovery can undo the newest appends.
+func (g *Group) hasFinished(ctx context.Context, info redislog.GroupInfo, top evtid.ID) (bool, error) {
+	if finished(top, info.LastDelivered, info.Pending) {
+		return true, nil
+	}
+	if info.Pending > 0 || info.Lagging || !g.stream.isArchived() {
+		return false, nil
+	}
+	unread, err := g.stream.redis.PageBefore(ctx, info.LastDelivered, top, 1)
+	return err == nil && len(unread) == 0, err
 }
 
 // finished reports whether a group has handled everything.

@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,16 +75,23 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 
 // members lists the group's consumers. If Redis has lost the group, it first restores the group
 // from the archive.
-func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
-	members, err := g.stream.redis.Group(g.name).Members(ctx)
-	if !errors.Is(err, evtlog.ErrNoGroup) {
-		return members, err
-	}
-	if err := g.restore(ctx); err != nil {
-		return nil, err
-	}
-	members, err = g.stream.redis.Group(g.name).Members(ctx)
+func (g *Group) members(ctx context.Context) (members []redislog.MemberInfo, err error) {
+	err = g.use(ctx, func(group *redislog.Group) (err error) {
+		members, err = group.Members(ctx)
+		return err
+	})
 	return members, g.explainMissing(err)
+}
+
+// use is like [Stream.withGroups] for commands of this group, which it restores if necessary.
+func (g *Group) use(ctx context.Context, commands func(*redislog.Group) error) error {
+	return g.stream.withGroups(ctx, func() error {
+		err := commands(g.stream.redis.Group(g.name))
+		if errors.Is(err, evtlog.ErrNoGroup) {
+			return cmp.Or(g.restore(ctx), err) // a restore begins a new epoch, so the commands run again
+		}
+		return err
+	})
 }
 
 // explainMissing replaces the Redis reply about an unknown group, which names commands and keys that
@@ -99,7 +107,13 @@ func (g *Group) explainMissing(err error) error {
 // records to the consumer named successor, and returns their number. It fails if member has worked
 // on one of these records within minIdle.
 func (g *Group) RemoveMember(ctx context.Context, member, successor string, minIdle time.Duration) (int64, error) {
-	return g.stream.redis.Group(g.name).RemoveMember(ctx, member, successor, minIdle)
+	var total int64
+	err := g.use(ctx, func(group *redislog.Group) error {
+		moved, err := group.RemoveMember(ctx, member, successor, minIdle)
+		total += moved
+		return err
+	})
+	return total, err
 }
 
 // Delete stops the group's consumers in this runtime and removes the group, including its position,
@@ -225,10 +239,11 @@ func (g *Group) Seek(ctx context.Context, after evtlog.ID) (SeekReport, error) {
 
 // PlanSeek returns the report that [Group.Seek] would return, and changes nothing.
 func (g *Group) PlanSeek(ctx context.Context, after evtlog.ID) (SeekReport, error) {
-	if err := g.restore(ctx); err != nil {
-		return SeekReport{}, err
-	}
-	plan, err := g.move(ctx, after, true)
+	var plan redislog.SeekPlan
+	err := g.use(ctx, func(*redislog.Group) (err error) {
+		plan, err = g.move(ctx, after, true)
+		return err
+	})
 	if err != nil {
 		return SeekReport{}, err
 	}
@@ -306,25 +321,22 @@ func (s *Stream) memberPositions() streamconsumer.Positions {
 	return s.positions
 }
 
-// groups lists the stream's groups. If Redis has none, it first restores any groups from the
-// archive.
-func (s *Stream) groups(ctx context.Context) ([]redislog.GroupInfo, error) {
-	groups, err := s.redis.Groups(ctx)
-	if err != nil {
-		return groups, err
-	}
-	if len(groups) > 0 || s.positions == nil {
-		return groups, nil
-	}
-	if _, err := s.recovery.AwaitReadable(ctx); err != nil {
-		return nil, err
-	}
-	return s.redis.Groups(ctx)
+// groups lists the stream's groups, after restoring them if Redis has lost data.
+func (s *Stream) groups(ctx context.Context) (groups []redislog.GroupInfo, err error) {
+	err = s.withGroups(ctx, func() (err error) {
+		groups, err = s.redis.Groups(ctx)
+		return err
+	})
+	return groups, err
 }
 
 // restore recreates the group from the archive if Redis has lost it.
 func (g *Group) restore(ctx context.Context) error {
-	if g.stream.positions == nil {
+	state, err := g.stream.awaitGroups(ctx)
+	if err != nil {
+		return err
+	}
+	if g.stream.positions == nil || !state.Ready() {
 		return nil
 	}
 	return g.stream.positions.AwaitGroup(ctx, g.name)
@@ -336,10 +348,19 @@ var errUnconfirmed = errors.New("the change is not confirmed in the archive, and
 // stream has an archive. apply must be idempotent, because it may be called more than once.
 func (g *Group) change(ctx context.Context, apply func() error) error {
 	s := g.stream
-	if s.positions != nil {
-		return s.positions.Change(ctx, g.name, apply)
+	state, err := s.awaitGroups(ctx)
+	if err != nil {
+		return err
 	}
-	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, s.recovery, apply)
+	if s.isArchived() && !state.Exists { // archiving the change would create a stream whose name may be misspelt
+		return apply()
+	}
+	// A loss during apply must not be reported as a missing group.
+	checked := func() error { return s.withGroups(ctx, apply) }
+	if s.positions != nil {
+		return s.positions.Change(ctx, g.name, checked)
+	}
+	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, s.recovery, checked)
 	if unconfirmed && err == nil {
 		s.rt.cfg.Observer.Emit(notice.PositionsNotStored{Stream: s.name, Group: g.name, Err: errUnconfirmed})
 	}

@@ -83,7 +83,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		streamActors:  streamActors{node: node, started: map[string]bool{}, starting: make(chan struct{}, 1)},
 	}
 	s.ended, s.end = context.WithCancel(parent)
-	s.holdsDeliveries = s.hidesUnarchived()
+	s.source = source
 	s.finalFlush = sync.OnceValue(s.archiveAfterStop)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {

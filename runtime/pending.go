@@ -90,7 +90,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 			yield(nil, err)
 			return
 		}
-		before, err := g.stream.recovery.AwaitReadable(ctx)
+		before, err := g.stream.awaitGroups(ctx)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -113,6 +113,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 				return
 			}
 		}
+		yield(nil, g.stream.checkGroupsSince(ctx, before))
 	}
 }
 
@@ -161,11 +162,12 @@ func (g *Group) withFailures(ctx context.Context, page []PendingRecord) ([]Pendi
 }
 
 // info describes the group. If Redis lacks the group, it first restores the group from the archive.
-func (g *Group) info(ctx context.Context) (redislog.GroupInfo, error) {
-	if _, err := g.members(ctx); err != nil {
-		return redislog.GroupInfo{}, err
-	}
-	return g.stream.redis.Group(g.name).Info(ctx)
+func (g *Group) info(ctx context.Context) (info redislog.GroupInfo, err error) {
+	err = g.use(ctx, func(group *redislog.Group) (err error) {
+		info, err = group.Info(ctx)
+		return err
+	})
+	return info, g.explainMissing(err)
 }
 
 // checkNotForeign rejects a group that only other Redis clients use, because they do not support
@@ -191,7 +193,11 @@ func (g *Group) RetryNow(ctx context.Context, record evtlog.ID) error {
 	if err := g.checkNotForeign(ctx); err != nil {
 		return err
 	}
-	pending, err := g.stream.redis.Group(g.name).RequestRetry(ctx, record)
+	var pending bool
+	err := g.use(ctx, func(group *redislog.Group) (err error) {
+		pending, err = group.RequestRetry(ctx, record)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -225,7 +231,7 @@ func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter
 	if err := dead.startWriter(ctx); err != nil {
 		return DeadLetter{}, err
 	}
-	p, err := g.awaitPending(ctx, record)
+	p, before, err := g.findVisible(ctx, record)
 	if err != nil {
 		return DeadLetter{}, err
 	}
@@ -242,17 +248,23 @@ func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter
 	g.stream.rt.cfg.Observer.Emit(notice.DeadLettered{
 		Stream: g.stream.name, Group: g.name, ID: record, Entry: record.Entry(), Attempts: letter.Attempts, Reason: letter.Reason,
 	})
-	if err := g.ackDeadLettered(ctx, letter); err != nil {
+	if err := g.ackDeadLettered(ctx, letter, before); err != nil {
 		return DeadLetter{}, g.deadLetterError(record, err)
 	}
 	return letter, nil
 }
 
-// ackDeadLettered acknowledges the record of a new dead letter. With [Commit] durability, it waits
-// until the dead letter is archived.
-func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter) error {
+// ackDeadLettered acknowledges the record of a new dead letter. It fails if Redis may have lost the dead
+// letter since the state before. With [Commit] durability, it waits until the dead letter is archived.
+func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter, before redislog.State) error {
 	s := g.stream
-	if err := g.change(ctx, func() error { return s.redis.Group(g.name).ReleasePending(ctx, l.Origin, l.ID) }); err != nil {
+	err := g.change(ctx, func() error {
+		if err := s.checkGroupsSince(ctx, before); err != nil {
+			return err
+		}
+		return s.redis.Group(g.name).ReleasePending(ctx, l.Origin, l.ID)
+	})
+	if err != nil {
 		return err
 	}
 	if s.cfg.Durability != Commit {
@@ -277,22 +289,21 @@ func (p PendingRecord) deadLetter(group string, now time.Time) redislog.DeadLett
 	return redislog.DeadLetter{Record: p.Record, Group: group, Reason: reason, Attempts: p.Attempts, First: p.FailedAt, Last: now}
 }
 
-// awaitPending is findPending, and waits until users may see the record. Otherwise Retry could deliver
-// an unarchived record from its dead letter.
-func (g *Group) awaitPending(ctx context.Context, id evtlog.ID) (PendingRecord, error) {
-	before, err := g.stream.recovery.AwaitReadable(ctx)
+// findVisible is like findPending, and waits until users may see the record, because Retry would deliver
+// it from its dead letter. It also returns the stream's state from before the search.
+func (g *Group) findVisible(ctx context.Context, id evtlog.ID) (p PendingRecord, before redislog.State, err error) {
+	before, err = g.stream.awaitGroups(ctx)
 	if err != nil {
-		return PendingRecord{}, err
+		return p, before, err
 	}
-	p, err := g.findPending(ctx, id)
+	p, err = g.findPending(ctx, id)
 	if err != nil {
-		return PendingRecord{}, err
+		return p, before, err
 	}
 	if err := g.stream.awaitVisible(ctx, id); err != nil {
-		return PendingRecord{}, g.deadLetterError(id, err)
+		return p, before, g.deadLetterError(id, err)
 	}
-	_, err = g.stream.confirmRead(ctx, before)
-	return p, err
+	return p, before, g.stream.checkGroupsSince(ctx, before)
 }
 
 // findPending returns the pending record with the given ID, including its fields.

@@ -34,8 +34,10 @@ type Stream struct {
 	role  streamRole
 	redis *redislog.Log
 	dead  func() *deadStream // creates the dead-letter stream on first use
-	ended context.Context    // done once the stream is closed
-	end   context.CancelFunc
+	// source is the stream whose dead letters this stream contains, or nil.
+	source *Stream
+	ended  context.Context // done once the stream is closed
+	end    context.CancelFunc
 
 	recovery *recovery.Recoverer
 	// settingsStored is true once the stream is known to have the settings of this writer.
@@ -105,8 +107,6 @@ type streamArchive struct {
 	waiters     *archivewait.Waiters
 	positions   *positions.Keeper
 	firstUpload lifecycle.FirstUpload
-	// holdsDeliveries is true if handlers receive only archived records.
-	holdsDeliveries bool
 }
 
 // checkWritable returns an error if this runtime does not write the stream.

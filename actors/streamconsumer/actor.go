@@ -178,7 +178,9 @@ func (a *memberActor) reconnect(err error) {
 		return
 	}
 	a.count.reconnects.Add(1)
-	a.cfg.Logger.Warn("consumer connection lost", "err", err)
+	if !errors.Is(err, evtlog.ErrRecovering) { // the report shows what the recovery is waiting for
+		a.cfg.Logger.Warn("consumer connection lost", "err", err)
+	}
 	a.report(err)
 	if time.Since(a.loopStarted) > healthyAfter {
 		a.failures = 0
@@ -209,7 +211,7 @@ func (a *memberActor) checkStandby() {
 // applySignals reads the group's signals from Redis and acts on them: a pause, retried dead
 // letters, operators' requests, and the group's delay.
 func (a *memberActor) applySignals(ctx context.Context) error {
-	signals, err := a.ports.log.Signals(ctx)
+	signals, err := a.readSignals(ctx)
 	if err != nil {
 		return err
 	}
@@ -342,12 +344,8 @@ func (m *member) waitWhilePaused() error {
 	p.reach()
 	select {
 	case <-p.ended:
+		return m.checkEpoch(m.ctx)
 	case <-m.ctx.Done():
 		return nil
 	}
-	// The pause may only seem to have ended because Redis lost its data.
-	if err := m.cfg.Positions.AwaitGroup(m.ctx, m.cfg.Group); err != nil {
-		return err
-	}
-	return m.followRestoredPause()
 }

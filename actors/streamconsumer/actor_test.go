@@ -341,7 +341,7 @@ func TestLifecycle(t *testing.T) {
 		c, err := New(Config{
 			Stream: w.stream, Group: testGroup, Name: "a", Start: evtlog.FromOldest,
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
-		}, w.log, w.dead, nil)
+		}, w.log, w.dead)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -88,9 +88,9 @@ func (c *connection) countAcks() {
 	c.acked, c.missed = acked, missed
 }
 
-// serve connects, joins the group and runs the loop until the connection breaks or the consumer
+// serveEpoch connects, joins the group and runs the loop until a command fails or the consumer
 // stops. Running handlers are not affected by a broken connection.
-func (m *member) serve() error {
+func (m *member) serveEpoch() error {
 	err := m.leaseName()
 	if errors.Is(err, errStandby) {
 		if err := m.joinGroup(); err != nil {
@@ -105,6 +105,12 @@ func (m *member) serve() error {
 	}
 	defer m.conn.reader.Close()
 	if err := m.joinGroup(); err != nil {
+		return err
+	}
+	if err := m.discardUnarchived(); err != nil {
+		return err
+	}
+	if err := m.updateVisibility(*m.joined.Load()); err != nil {
 		return err
 	}
 	if err := m.conn.readLimit(m.ctx, m.ports.log); err != nil {

@@ -158,7 +158,7 @@ func consumeAll(b *testing.B, change func(*Config)) {
 		},
 	}
 	change(&cfg)
-	c, err := New(cfg, log, func(context.Context, ...evtlog.Field) (evtid.ID, error) { return evtid.ID{}, nil }, nil)
+	c, err := New(cfg, log, func(context.Context, ...evtlog.Field) (evtid.ID, error) { return evtid.ID{}, nil })
 	if err != nil {
 		b.Fatal(err)
 	}

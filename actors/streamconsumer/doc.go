@@ -25,6 +25,9 @@
 // its dead letter is stored. A crash causes the redelivery of at most three times
 // [Config.FetchSize] records.
 //
+// With Commit durability, a record is handled or dead-lettered only after it has been archived. If
+// Redis may have lost data of an archived stream, the member waits for the recovery and joins again.
+//
 // Two members do not handle the same record concurrently, as long as each can reach Redis once per
 // MinIdle. A member renews its claims while its handlers run. If it loses a claim anyway, the
 // handler's context is cancelled with [evtlog.ErrNotOwner].

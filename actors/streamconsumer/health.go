@@ -123,7 +123,7 @@ func (m *member) skipOrWait(g redislog.LaggingGroup) error {
 		return err
 	}
 	missed := g.Filled.Less(g.Trimmed)
-	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
+	if missed && (!watermark.IsZero() || m.hasEpoch()) {
 		m.health.set(causeLagging, fmt.Errorf("group %s is waiting for archived records up to %s; run a process that writes or consumes %s with its archive and check that Redis has free memory, or seek the group past these records if evtlog cannot access that archive",
 			m.cfg.Group, g.Trimmed, m.cfg.Stream))
 		return nil

@@ -341,37 +341,32 @@ func TestWhereAGroupIsCreated(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		start    evtlog.Start
-		previous *progress
+		previous *evtid.ID
 		want     redislog.StartAt
 	}{
 		{"new, from the head", evtlog.FromOldest, nil, redislog.Oldest()},
-		{"new, from now on", evtlog.FromNew, nil, redislog.NewAbove(evtid.ID{})},
-		{"deleted before it had finished anything", evtlog.FromNew, &progress{}, redislog.Oldest()},
-		{"deleted", evtlog.FromNew, &progress{finished: tid(5)}, redislog.AfterID(tid(5), tid(7))},
+		{"new, from now on", evtlog.FromNew, nil, redislog.Newest()},
+		{"deleted before it had finished anything", evtlog.FromNew, &evtid.ID{}, redislog.Oldest()},
+		{"deleted", evtlog.FromNew, new(tid(5)), redislog.AfterID(tid(5), tid(7))},
 	} {
-		if got := startAt(&Config{Start: c.start}, c.previous, tid(7)); got != c.want {
+		if got := startAt(c.start, c.previous, tid(7)); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-func TestProgressOfAGroup(t *testing.T) {
+func TestRestartPointOfAGroup(t *testing.T) {
 	t.Parallel()
-	archived := &progress{finished: tid(5), archived: true}
 	for _, c := range []struct {
-		name     string
-		previous *progress
-		now      redislog.GroupState
-		want     progress
+		name string
+		now  redislog.GroupState
+		want evtid.ID
 	}{
-		{"the first check", nil, redislog.GroupState{Finished: tid(8)}, progress{finished: tid(8)}},
-		{"without an archive", &progress{finished: tid(5)}, redislog.GroupState{Finished: tid(8)}, progress{finished: tid(8)}},
-		{"some is archived", archived, redislog.GroupState{Finished: tid(8), Archived: tid(7)}, progress{tid(7), true}},
-		{"it began with new records", nil, redislog.GroupState{Finished: tid(8), BeganNew: tid(8), Archived: tid(7)}, progress{tid(8), true}},
-		{"redis came back with an older state", archived, redislog.GroupState{Finished: tid(8), Archived: tid(3)}, progress{tid(3), true}},
-		{"redis came back empty", archived, redislog.GroupState{Finished: tid(8)}, *archived},
+		{"without an archive", redislog.GroupState{Finished: tid(8)}, tid(8)},
+		{"some is archived", redislog.GroupState{Finished: tid(8), Archived: tid(7)}, tid(7)},
+		{"it began with new records", redislog.GroupState{Finished: tid(8), BeganNew: tid(8), Archived: tid(7)}, tid(8)},
 	} {
-		if got := c.previous.next(c.now); got != c.want {
+		if got := restartPoint(c.now); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}

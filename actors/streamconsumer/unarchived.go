@@ -2,173 +2,163 @@ package streamconsumer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // With Commit durability, a handler must not see a record that Redis could still lose, because the
 // writer would retry under a new ID and the handler would act twice. The member therefore holds the
-// records of a read until they are archived, and reads nothing in the meantime. Held records are
-// renewed and released like other queued records.
+// records of each read until the published watermark covers them in the epoch of that read, and
+// sends no further read in the meantime. Held records are renewed like other queued records.
 
-// unarchivedQueue holds the deliveries that are waiting for the archive. It is protected by
-// workers.mu.
-type unarchivedQueue struct {
-	// await is the argument awaitArchive of New. If it is nil, no delivery waits.
-	await func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error)
-	// watermark is the published watermark at the last check of the group. It proves only that
-	// records read after that check are archived, because a later watermark may have passed a
-	// record that Redis lost.
-	watermark evtid.ID
+// archiveWaitInterval is how often a waiting member repeats its request to the archiver and checks the
+// epoch, whose end does not wake it. After the first interval, the member is Degraded.
+const archiveWaitInterval = time.Second
 
-	waiting []*delivery        // in order
-	cancel  context.CancelFunc // ends the goroutine that exists while deliveries wait
-	since   time.Time          // the first of them has waited since then
-	err     error              // of the last call of await
+// archiveWait is the state of the wait for the oldest held record. It is the zero value until a check
+// has found that record to be unarchived.
+type archiveWait struct {
+	record             evtid.ID
+	since, requestedAt time.Time
 }
 
-// split divides deliveries before the first that must wait, so that their order is preserved.
-func (q *unarchivedQueue) split(deliveries []*delivery) (ready, waiting []*delivery) {
-	i := slices.IndexFunc(deliveries, func(d *delivery) bool { return len(q.waiting) > 0 || q.watermark.Less(d.record.ID) })
-	if q.await == nil || i < 0 {
-		return deliveries, nil
-	}
-	return deliveries[:i], deliveries[i:]
-}
-
-// clear drops the deliveries, and ends the wait.
-func (q *unarchivedQueue) clear() {
-	if len(q.waiting) > 0 {
-		q.cancel()
-	}
-	q.waiting, q.err = nil, nil
-}
-
-// noteWatermark lets the records up to an ID pass without a wait.
-func (p *workers) noteWatermark(id evtid.ID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.unarchived.watermark = id
-}
-
-// mustWait reports whether the archive has yet to confirm a record that was just read.
-func (p *workers) mustWait(id evtid.ID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.unarchived.await != nil && p.unarchived.watermark.Less(id)
-}
-
-// addOnceArchived queues deliveries as soon as their records are archived. It does not block, and
-// ctx limits the wait in the background.
-func (p *workers) addOnceArchived(ctx context.Context, deliveries []*delivery) {
-	if len(deliveries) == 0 {
+// holdOrQueue passes the deliveries of a read to the workers, or holds them for awaitArchive.
+func (m *member) holdOrQueue(deliveries []*delivery) {
+	if m.visibility == AllRecords {
+		m.queue(deliveries)
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	q := &p.unarchived
-	ready, waiting := q.split(deliveries)
-	if len(ready) > 0 {
-		p.addLocked(ready)
-	}
-	if len(waiting) == 0 {
-		return
-	}
-	if len(q.waiting) == 0 {
-		ctx, q.cancel = context.WithCancel(ctx)
-		q.since = time.Now()
-		go p.awaitArchive(ctx)
-	}
-	q.waiting = append(q.waiting, waiting...)
+	m.workers.holdUnarchived(deliveries)
 }
 
-// awaitArchive runs until no delivery waits for the archive, or the member stops.
-func (p *workers) awaitArchive(ctx context.Context) {
-	for ids := p.unarchivedIDs(ctx); len(ids) > 0; ids = p.unarchivedIDs(ctx) {
-		gone, missing, err := p.unarchived.await(ctx, ids)
-		p.archiveReplied(ctx, len(ids), gone, missing, err)
-		if err != nil {
-			_ = supervise.Wait(ctx, confirmRetryDelay) // the loop ends with ctx
+// awaitArchive checks the held records once. It checks on the connection that has read them, because
+// after a failover another connection could reach another server.
+func (m *member) awaitArchive() error {
+	held := m.workers.unarchivedDeliveries()
+	now, err := m.stateAfterWait(held[0].record.ID)
+	if err != nil {
+		return err
+	}
+	m.conn.replied()
+	if m.visibility == AllRecordsForNow {
+		if err := m.updateVisibility(now); err != nil {
+			return err
 		}
 	}
+	return m.releaseArchived(held, now)
 }
 
-// unarchivedIDs returns the records that wait, or nil if the wait of ctx has ended.
-func (p *workers) unarchivedIDs(ctx context.Context) (ids []evtid.ID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if ctx.Err() != nil {
+func (m *member) updateVisibility(in redislog.State) (err error) {
+	m.visibility, err = m.cfg.Archiving.Visibility(m.ctx, in)
+	return err
+}
+
+// stateAfterWait returns the stream's state. If the oldest held record was unarchived at the last
+// check, it first waits a limited time for the archiver.
+func (m *member) stateAfterWait(oldest evtid.ID) (redislog.State, error) {
+	if m.archiveWait.record != oldest {
+		return m.conn.reader.State()
+	}
+	if time.Since(m.archiveWait.requestedAt) >= archiveWaitInterval {
+		m.archiveWait.requestedAt = time.Now()
+		if err := m.cfg.Archiving.Request(m.ctx); err != nil {
+			return redislog.State{}, err
+		}
+	}
+	if err := m.conn.flush(); err != nil {
+		return redislog.State{}, err
+	}
+	if l := m.workers.load(time.Time{}); l.running+l.ended > 0 {
+		return m.conn.reader.AwaitPublished(oldest, blockWhileHandling)
+	}
+	defer context.AfterFunc(m.ctx, func() { _ = m.conn.reader.Close() })()
+	return m.conn.reader.AwaitPublished(oldest, min(m.cfg.Block, archiveWaitInterval))
+}
+
+// releaseArchived queues the held deliveries up to the first one that must wait, so that their order
+// is preserved.
+func (m *member) releaseArchived(held []*delivery, now redislog.State) error {
+	for i, d := range held {
+		switch m.verdict(d, now) {
+		case recovery.Discard:
+			return errEpochEnded // the next join discards the deliveries
+		case recovery.Wait:
+			if m.archiveWait.record != d.record.ID {
+				m.archiveWait = archiveWait{record: d.record.ID, since: time.Now()}
+			}
+			m.queue(m.workers.takeUnarchived(i))
+			return nil
+		case recovery.Release:
+		}
+	}
+	m.queue(m.workers.takeUnarchived(len(held)))
+	return nil
+}
+
+// verdict applies [recovery.Hold] to a held delivery.
+func (m *member) verdict(d *delivery, now redislog.State) recovery.Verdict {
+	joined := *m.joined.Load()
+	v := recovery.Hold(joined, now, d.record.ID)
+	if !joined.Ready() && now.Epoch == joined.Epoch && !now.Ready() {
+		v = recovery.Wait // a dead-letter stream gets its first epoch only after its first record
+	}
+	if v == recovery.Wait && (m.visibility != ArchivedRecords || m.isUnarchivable(d)) {
+		return recovery.Release
+	}
+	return v
+}
+
+// isUnarchivable reports whether a record would wait forever, because the archiver skips it.
+func (m *member) isUnarchivable(d *delivery) bool {
+	return m.visibility == ArchivedRecords && evtlog.CheckSize(d.record.Fields) != nil
+}
+
+// discardUnarchived returns the held records of an earlier connection to the group, without using up
+// an attempt. The member reads those that still exist again.
+func (m *member) discardUnarchived() error {
+	m.archiveWait = archiveWait{}
+	if !m.workers.load(time.Time{}).unarchived {
 		return nil
 	}
-	for _, d := range p.unarchived.waiting {
-		ids = append(ids, d.record.ID)
-	}
-	return ids
+	return m.releaseRecords(m.workers.takeQueued())
 }
-
-// archiveReplied takes the result of await for the first n deliveries. Those that the archive lacks end without a handler call.
-func (p *workers) archiveReplied(ctx context.Context, n int, gone, missing []evtid.ID, err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	q := &p.unarchived
-	if ctx.Err() != nil { // the deliveries were released
-		return
-	}
-	q.err = err
-	if err != nil {
-		return
-	}
-	q.since = time.Now()
-	var archived []*delivery
-	for _, d := range q.waiting[:n] {
-		switch {
-		case slices.Contains(gone, d.record.ID):
-			d.err = notInLog
-		case slices.Contains(missing, d.record.ID):
-			d.err = notArchived
-		case d.exceeds(p.queue.maxDeliveries) && !d.keyed:
-			d.err = noAttemptLeft
-		default:
-			archived = append(archived, d)
-			continue
-		}
-		d.keyed = false // it never blocked its key
-		d.started = q.since
-		p.ended = append(p.ended, d)
-	}
-	q.waiting = q.waiting[n:]
-	if len(q.waiting) == 0 {
-		q.cancel()
-	}
-	p.addLocked(archived)
-	p.notify()
-}
-
-// reportUnarchivedAfter is how long a record may wait for the archive before its member is Degraded.
-const reportUnarchivedAfter = time.Second
 
 // reportUnarchived makes the member Degraded during a long wait for the archive.
 func (m *member) reportUnarchived(l load, now time.Time) {
+	if !l.unarchived {
+		m.archiveWait = archiveWait{}
+	}
 	var err error
-	if l.unarchived {
-		err = m.workers.unarchivedError(m.cfg.Group, now)
+	if w := m.archiveWait; !w.record.IsZero() && now.Sub(w.since) >= archiveWaitInterval {
+		err = fmt.Errorf("group %s is waiting for record %s to be archived, because Redis could still lose it; check the archive and the free space on its disk",
+			m.cfg.Group, w.record)
 	}
 	m.health.set(causeUnarchived, err)
 }
 
-// unarchivedError describes a long wait for the archive, or returns nil.
-func (p *workers) unarchivedError(group string, now time.Time) error {
+func (p *workers) holdUnarchived(deliveries []*delivery) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	q := &p.unarchived
-	if len(q.waiting) == 0 || now.Sub(q.since) < reportUnarchivedAfter {
-		return nil
-	}
-	return errors.Join(fmt.Errorf("group %s is waiting for record %s to be archived, because Redis could still lose it; check the archive and the free space on its disk",
-		group, q.waiting[0].record.ID), q.err)
+	p.unarchived = append(p.unarchived, deliveries...)
+}
+
+// unarchivedDeliveries returns the held deliveries. The caller must not modify the slice.
+func (p *workers) unarchivedDeliveries() []*delivery {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.unarchived
+}
+
+// takeUnarchived removes and returns the n oldest held deliveries.
+func (p *workers) takeUnarchived(n int) (taken []*delivery) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	taken, p.unarchived = slices.Clip(p.unarchived[:n]), p.unarchived[n:]
+	return taken
 }

@@ -85,7 +85,7 @@ func (c Consumer) check(stream Stream, archived bool) error {
 		return err
 	}
 	// New checks the settings, and starts nothing.
-	_, err = streamconsumer.New(streamconsumer.Config{Stream: exampleName(c.Stream), Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil, nil)
+	_, err = streamconsumer.New(streamconsumer.Config{Stream: exampleName(c.Stream), Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil)
 	return err
 }
 

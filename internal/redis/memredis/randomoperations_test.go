@@ -329,7 +329,7 @@ func (w *workload) createGroup() {
 		w.do("XGROUP", "CREATE", w.log.Stream().Key(), foreignGroup, "0")
 		return
 	}
-	start := pick(w.Rand, redislog.Oldest(), redislog.NewAbove(w.watermark), redislog.AfterID(w.recentID(), w.recentID()))
+	start := pick(w.Rand, redislog.Oldest(), redislog.Newest(), redislog.AfterID(w.recentID(), w.recentID()))
 	w.log.Group(w.group).Create(w.ctx, start)
 }
 

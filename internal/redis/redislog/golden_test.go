@@ -498,7 +498,7 @@ func consumeGolden(r *goldenRig) {
 	l := r.log(in.Stream)
 	start := Oldest()
 	if in.GroupStart == "new" {
-		start = NewAbove(evtid.ID{})
+		start = Newest()
 	}
 	_, err := l.Group(in.Group).Create(r.t.Context(), start)
 	r.must(err)

@@ -20,6 +20,7 @@ import (
 // reader, pass it the acknowledgements from [GroupReader.Unconfirmed], and read the member's
 // pending entries first, because a reply with entries may have been lost.
 type GroupReader struct {
+	log  *Log
 	conn *session
 	// live and catchUp are the Redis keys of the two streams.
 	live, catchUp, group, consumer string
@@ -51,7 +52,7 @@ func (g *Group) NewReader(ctx context.Context, consumer string) (*GroupReader, e
 	if err != nil {
 		return nil, err
 	}
-	return &GroupReader{conn: conn, live: g.log.stream.Key(), catchUp: g.log.stream.CatchUpStream(g.name), group: g.name, consumer: consumer}, nil
+	return &GroupReader{log: g.log, conn: conn, live: g.log.stream.Key(), catchUp: g.log.stream.CatchUpStream(g.name), group: g.name, consumer: consumer}, nil
 }
 
 // ReadNew reads up to count new entries of the group. If it has no new entries, ReadNew
@@ -146,6 +147,19 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 		}
 	}
 	return g.entries, nil
+}
+
+// State is like [Log.State], on the connection that has read the entries. No read may be outstanding.
+func (g *GroupReader) State() (State, error) { return stateOf(g.conn.do(g.log.stateCommand())) }
+
+// AwaitPublished is like [GroupReader.State], but first waits up to block for the published watermark
+// to reach id.
+func (g *GroupReader) AwaitPublished(id evtid.ID, block time.Duration) (State, error) {
+	g.conn.Block = block
+	defer func() { g.conn.Block = 0 }()
+	wait := command{"XREAD", "BLOCK", millis(block), "STREAMS", CommittedKey(g.log.stream), positionOf(id.Prev())}
+	replies, err := g.conn.pipelineAll(wait, g.log.stateCommand())
+	return stateOf(replies[1], err)
 }
 
 // Close closes the connection. It may be called twice, and by any goroutine.

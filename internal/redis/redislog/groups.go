@@ -101,8 +101,8 @@ func (g *Group) infoIn(ctx context.Context, key string) (GroupInfo, error) {
 	return g.log.findGroup(groups, g.name)
 }
 
-// join adds the group's state in its catch-up stream. After Redis was wiped, the position in the
-// live stream is 0, and only the catch-up stream shows how far the group has read.
+// join adds the group's state in its catch-up stream. If a stream without an archive was deleted,
+// the position in the live stream is 0, and only the catch-up stream shows how far the group has read.
 func (g GroupInfo) join(catchUp GroupInfo, trimmed evtid.ID) GroupInfo {
 	g.LastDelivered = evtid.Later(g.LastDelivered, evtid.Earlier(catchUp.LastDelivered, trimmed))
 	g.HasCatchUp = true
@@ -160,16 +160,15 @@ func (l *Log) noGroup(group string) error {
 	return redisconn.Rejection(l.op("find group "+group), l.client.Addr(), "NOGROUP no such consumer group "+group)
 }
 
-// StartAt is the position at which a new group starts. Create it with [Oldest], [NewAbove] or
+// StartAt is the position at which a new group starts. Create it with [Oldest], [Newest] or
 // [AfterID]; the zero value is invalid.
 type StartAt struct{ position, delivered string }
 
 // Oldest starts with the first record of the log, archived ones included.
 func Oldest() StartAt { return StartAt{"0-0", "0-0"} }
 
-// NewAbove starts after the newest record at the moment of the creation. archived is the archive's
-// watermark, which Redis may not know yet, or the zero ID.
-func NewAbove(archived evtid.ID) StartAt { return StartAt{"$", positionOf(archived)} }
+// Newest starts after the newest record at the moment of the creation.
+func Newest() StartAt { return StartAt{"$", "0-0"} }
 
 // AfterID starts with the first record above id, and is used to recreate a group that has
 // disappeared. delivered is any record that the group had received, or the zero ID. If that record
@@ -185,30 +184,29 @@ func positionOf(id evtid.ID) string {
 }
 
 // Create creates the group and its catch-up stream, and also the live stream if necessary. If the
-// group already exists, it keeps its position and created is false.
+// group already exists, it keeps its position and created is false. Create returns
+// [evtlog.ErrRecovering] if the stream needs recovery.
 func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error) {
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
 	if at == (StartAt{}) {
-		return false, badArgument("Create", "start", "must be Oldest, NewAbove or AfterID")
+		return false, badArgument("Create", "start", "must be Oldest, Newest or AfterID")
 	}
-	archived, err := g.log.PublishedWatermark(ctx)
-	if err != nil {
-		return false, err
-	}
-	cmd := eval(placeScript, g.log.placeKeys(g.name), g.name, at.position, "create", positionOf(archived), at.delivered)
+	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, at.position, "create", at.delivered)
 	return query(ctx, g.log, "create group "+g.name, cmd, redis.Bool)
 }
 
 // GroupState is the result of [Group.Check].
 type GroupState struct {
+	// Epoch is the epoch in which the group was checked, or "" if the stream has none.
+	Epoch string
 	// Finished is an ID up to which the group has finished all records of the stream.
 	Finished evtid.ID
 	// Archived is the published watermark. If Redis loses newer records, the group may still
 	// receive them from the archive.
 	Archived evtid.ID
-	// BeganNew is the newest record when the group was created, if it was created with [NewAbove].
+	// BeganNew is the newest record when the group was created, if it was created with [Newest].
 	BeganNew evtid.ID
 	// Lagging is true if the group reads its catch-up stream.
 	Lagging bool
@@ -224,29 +222,30 @@ type GroupState struct {
 // make the group miss new records.
 //
 // last is an ID up to which the group is known to have read. If it is zero, a repair may cause
-// redeliveries. Check returns [evtlog.ErrNoGroup] if the group does not exist.
+// redeliveries. Check returns [evtlog.ErrNoGroup] if the group does not exist, and
+// [evtlog.ErrRecovering] if the stream needs recovery.
 func (g *Group) Check(ctx context.Context, last evtid.ID) (state GroupState, err error) {
 	archived, err := g.log.PublishedWatermark(ctx) // read first, so that it is not newer than the group's state
 	if err != nil {
 		return state, err
 	}
-	cmd := eval(checkScript, g.log.placeKeys(g.name), g.name, positionOf(last))
+	cmd := g.log.evalReady(checkScript, g.log.placeKeys(g.name), g.name, positionOf(last))
 	err = g.log.exec(ctx, "check group "+g.name, cmd, func(reply any) error {
 		ids, err := stringsOf(reply)
 		if err != nil {
 			return err
 		}
-		if len(ids) < 4 {
+		if len(ids) < 5 {
 			return g.log.noGroup(g.name)
 		}
-		state, err = groupState(ids)
-		state.Archived = archived
+		state, err = groupState(ids[1:])
+		state.Epoch, state.Archived = ids[0], archived
 		return err
 	})
 	return state, err
 }
 
-// groupState decodes the reply of check.lua.
+// groupState decodes the reply of check.lua after the epoch.
 func groupState(ids []string) (g GroupState, err error) {
 	const read, oldestPending, began, lagging, movedFrom = 0, 1, 2, 3, 4
 	at := make([]evtid.ID, movedFrom+1)
@@ -267,6 +266,13 @@ func groupState(ids []string) (g GroupState, err error) {
 		g.Finished = evtid.Earlier(at[read], at[oldestPending].Prev())
 	}
 	return g, nil
+}
+
+// AckIn acknowledges a record, and reports whether it was pending. If the epoch of in has ended, AckIn
+// changes nothing and returns [evtlog.ErrRecovering].
+func (g *Group) AckIn(ctx context.Context, in State, id evtid.ID) (pending bool, err error) {
+	cmd := g.log.evalIn(in, ackScript, g.log.memberKeys(g.name), g.name, id.Entry())
+	return query(ctx, g.log, "acknowledge in group "+g.name, cmd, redis.Bool)
 }
 
 // MemberInfo describes a member of a group.
@@ -463,7 +469,7 @@ func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool
 	if dryRun {
 		return plan, nil
 	}
-	if err := g.log.exec(ctx, "seek "+g.name, eval(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move"), nil); err != nil {
+	if err := g.log.exec(ctx, "seek "+g.name, g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move"), nil); err != nil {
 		return plan, err
 	}
 	_ = g.PruneFailures(ctx) // best effort, because the members also prune
@@ -477,7 +483,7 @@ func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err err
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
-	cmd := eval(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back")
+	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back")
 	return query(ctx, g.log, "seek back "+g.name, cmd, redis.Bool)
 }
 

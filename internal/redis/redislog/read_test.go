@@ -231,7 +231,7 @@ func TestInfo(t *testing.T) {
 	}
 	fill(t, l, 1, 5)
 	createGroup(t, l, "a", Oldest())
-	createGroup(t, l, "b", NewAbove(evtid.ID{}))
+	createGroup(t, l, "b", Newest())
 	want := StreamInfo{Exists: true, Length: 5, First: at(1), Newest: at(5), Last: at(5), Groups: 2, EntriesAdded: 5}
 	if info, err := l.Info(t.Context()); err != nil || info != want {
 		t.Fatalf("got %+v, %v", info, err)

@@ -29,7 +29,7 @@ func PositionsVersionKey(s keyspace.StreamName) string { return s.Prefix() + "st
 // ErasuresKey returns the key of the counter of erasures.
 func ErasuresKey(s keyspace.StreamName) string { return s.Prefix() + "erasures" }
 
-// GroupStartKey returns the key of the string that holds the start position of a group that was created with [NewAbove].
+// GroupStartKey returns the key of the string that holds the start position of a group that was created with [Newest].
 func GroupStartKey(s keyspace.StreamName, group string) string { return s.Prefix() + "began:" + group }
 
 // MissedKey returns the key of the string that [Group.Missed] reads.

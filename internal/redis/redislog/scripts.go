@@ -20,8 +20,9 @@ var (
 	claimScript        = groupScript("claim")
 	markGoneScript     = groupScript("mark_gone")
 	deleteGroupScript  = script("delays", "delete_group")
-	placeScript        = groupScript("place")
-	checkScript        = groupScript("check")
+	placeScript        = checkedScript("deliveries", "shared", "place")
+	checkScript        = checkedScript("deliveries", "shared", "check")
+	ackScript          = checkedScript("ack")
 	publishScript      = groupScript("publish")
 	checkpointScript   = groupScript("checkpoint")
 	peekScript         = script("deliveries", "peek")
@@ -80,7 +81,7 @@ func (l *Log) groupKeys(group string) []string {
 }
 
 func (l *Log) placeKeys(group string) []string {
-	return append(l.groupKeys(group), RewindMarkKey(l.stream), GroupStartKey(l.stream, group), MissedKey(l.stream, group))
+	return append(l.groupKeys(group), GroupStartKey(l.stream, group), MissedKey(l.stream, group))
 }
 
 // memberKeys returns the Redis keys of the two streams that a group's members read.

@@ -205,48 +205,48 @@ func TestFillScript(t *testing.T) {
 
 func TestPlaceScript(t *testing.T) {
 	t.Parallel()
-	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g", "S:missed:g"}
+	keys := []string{"S", "S:late:g", "S:trimmed", "S:began:g", "S:missed:g", "S:epoch"}
 	runScripts(t, placeScript, keys, []scriptTest{
-		{"new group, no stream", "", `g 0-0 create 0-0 0-0`, "1", "S · g at 0 · late at 0"},
-		{"new group at the head", "FILL 1 3", `g 0-0 create 0-0 0-0`, "1", "S 1 2 3 · g at 0 · late at 0"},
-		{"new group at the end", "FILL 1 3", `g $ create 0-0 0-0`, "1", "S 1 2 3 · g at 3 · late at 3"},
-		{"new group, and records were trimmed", "FILL 4 5; XADD S:trimmed 3-0 t 1", `g 2-0 create 0-0 0-0`, "1", "S 4 5 · g at end · late at 2"},
-		{"it exists", "FILL 1 3; GROUP g 2; READ g m 1", `g 0-0 create 0-0 0-0`, "0", "S 1 2 3 · g at 3 pending 3:m · late at 0"},
-		{"other programs created it", "FILL 1 3; XGROUP CREATE S g 2-0", `g 0-0 create 0-0 0-0`, "0", "S 1 2 3 · g at 2 · late at 0"},
-		{"the stream was deleted and written again", "FILL 1 2", `g 7-0 create 0-0 0-0`, "1", "S 1 2 · g at 0 · late at 7"},
-		{"the stream was deleted and written again, and an older id came late", "FILL 6 9", `g 7-0 create 0-0 5-0`, "1", "S 6 7 8 9 · g at 0 · late at 7"},
-		{"the group was deleted, and the stream has what it was given", "FILL 6 9", `g 7-0 create 0-0 8-0`, "1", "S 6 7 8 9 · g at 7 · late at 7"},
-		{"the stream was deleted, the late one was not", "FILL 8 9; GROUP x 0; XADD S:late:g 3-0 n 3; XADD S:late:g 4-0 n 4; XGROUP CREATE S:late:g g 3-0", `g 9-0 create 0-0 0-0`, "1",
+		{"new group, no stream", "", `g 0-0 create 0-0 ""`, "1", "S · g at 0 · late at 0"},
+		{"new group at the head", "FILL 1 3", `g 0-0 create 0-0 ""`, "1", "S 1 2 3 · g at 0 · late at 0"},
+		{"new group at the end", "FILL 1 3", `g $ create 0-0 ""`, "1", "S 1 2 3 · g at 3 · late at 3"},
+		{"new group, and records were trimmed", "FILL 4 5; XADD S:trimmed 3-0 t 1", `g 2-0 create 0-0 ""`, "1", "S 4 5 · g at end · late at 2"},
+		{"it exists", "FILL 1 3; GROUP g 2; READ g m 1", `g 0-0 create 0-0 ""`, "0", "S 1 2 3 · g at 3 pending 3:m · late at 0"},
+		{"other programs created it", "FILL 1 3; XGROUP CREATE S g 2-0", `g 0-0 create 0-0 ""`, "0", "S 1 2 3 · g at 2 · late at 0"},
+		{"the stream was deleted and written again", "FILL 1 2", `g 7-0 create 0-0 ""`, "1", "S 1 2 · g at 0 · late at 7"},
+		{"the stream was deleted and written again, and an older id came late", "FILL 6 9", `g 7-0 create 5-0 ""`, "1", "S 6 7 8 9 · g at 0 · late at 7"},
+		{"the group was deleted, and the stream has what it was given", "FILL 6 9", `g 7-0 create 8-0 ""`, "1", "S 6 7 8 9 · g at 7 · late at 7"},
+		{"the stream was deleted, the late one was not", "FILL 8 9; GROUP x 0; XADD S:late:g 3-0 n 3; XADD S:late:g 4-0 n 4; XGROUP CREATE S:late:g g 3-0", `g 9-0 create 0-0 ""`, "1",
 			"S 8 9 · g at end · late 3 4 at 3"},
-		{"the stream was deleted, and the group lacks more than its late one has", "FILL 8 9; GROUP x 0; XADD S:late:g 5-0 n 3; XGROUP CREATE S:late:g g 5-0; XADD S:trimmed 6-0 t 1", `g 2-0 create 0-0 0-0`, "1",
+		{"the stream was deleted, and the group lacks more than its late one has", "FILL 8 9; GROUP x 0; XADD S:late:g 5-0 n 3; XGROUP CREATE S:late:g g 5-0; XADD S:trimmed 6-0 t 1", `g 2-0 create 0-0 ""`, "1",
 			"S 8 9 · g at end · late at 2"},
-		{"moved back", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 move`, "1", "S 1 2 3 · g at 1 · late at 1"},
-		{"moved to before the trim", "FILL 4 5; GROUP g 5; XADD S:trimmed 3-0 t 1", `g 0-0 move`, "1", "S 4 5 · g at end · late at 0"},
-		{"moved, and only other programs use it", "FILL 1 3; XGROUP CREATE S g 3-0", `g 1-0 move`, "1", "S 1 2 3 · g at 1"},
-		{"such a group is moved to before the trim", "FILL 4 5; XGROUP CREATE S g 5-0; XADD S:trimmed 3-0 t 1", `g 0-0 move`, "1", "S 4 5 · g at end · late at 0"},
-		{"moved behind the end", "FILL 1 3; GROUP g 0", `g 9-0 move`, "1", "S 1 2 3 · g at 3 · late at 9"},
-		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back`, "1", "S 1 2 3 · g at 1 · late at 0"},
-		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},
-		{"back, and an older entry is pending", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 back`, "0", "S 1 2 3 · g at 3 pending 1:m 2:m 3:m · late at 0"},
-		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + laggingPosition + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back`, "1", "S 4 5 · g at end · late at 1"},
-		{"back, and it may lack records of a stream that is gone", "FILL 8 9; GROUP g 0; XADD S:late:g 3-0 n 3; XDEL S:late:g 3-0; READ g m 2", `g 5-0 back`, "1", "S 8 9 · g at 5 · late at 0"},
-		{"back, and the stream is new", "FILL 8 9; GROUP g 0; XADD S:late:g 5-0 n 3; XDEL S:late:g 5-0; XADD S:trimmed 4-0 t 1", `g 2-0 back`, "1", "S 8 9 · g at end · late at 2"},
-		{"back, without a group", "FILL 1 3", `g 1-0 back`, "0", "S 1 2 3 · g none"},
+		{"moved back", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 move ""`, "1", "S 1 2 3 · g at 1 · late at 1"},
+		{"moved to before the trim", "FILL 4 5; GROUP g 5; XADD S:trimmed 3-0 t 1", `g 0-0 move ""`, "1", "S 4 5 · g at end · late at 0"},
+		{"moved, and only other programs use it", "FILL 1 3; XGROUP CREATE S g 3-0", `g 1-0 move ""`, "1", "S 1 2 3 · g at 1"},
+		{"such a group is moved to before the trim", "FILL 4 5; XGROUP CREATE S g 5-0; XADD S:trimmed 3-0 t 1", `g 0-0 move ""`, "1", "S 4 5 · g at end · late at 0"},
+		{"moved behind the end", "FILL 1 3; GROUP g 0", `g 9-0 move ""`, "1", "S 1 2 3 · g at 3 · late at 9"},
+		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back ""`, "1", "S 1 2 3 · g at 1 · late at 0"},
+		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back ""`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},
+		{"back, and an older entry is pending", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 back ""`, "0", "S 1 2 3 · g at 3 pending 1:m 2:m 3:m · late at 0"},
+		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + laggingPosition + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back ""`, "1", "S 4 5 · g at end · late at 1"},
+		{"back, and it may lack records of a stream that is gone", "FILL 8 9; GROUP g 0; XADD S:late:g 3-0 n 3; XDEL S:late:g 3-0; READ g m 2", `g 5-0 back ""`, "1", "S 8 9 · g at 5 · late at 0"},
+		{"back, and the stream is new", "FILL 8 9; GROUP g 0; XADD S:late:g 5-0 n 3; XDEL S:late:g 5-0; XADD S:trimmed 4-0 t 1", `g 2-0 back ""`, "1", "S 8 9 · g at end · late at 2"},
+		{"back, without a group", "FILL 1 3", `g 1-0 back ""`, "0", "S 1 2 3 · g none"},
 	})
 }
 
 func TestCheckScript(t *testing.T) {
 	t.Parallel()
-	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g"}
+	keys := []string{"S", "S:late:g", "S:trimmed", "S:began:g", "S:epoch"}
 	runScripts(t, checkScript, keys, []scriptTest{
-		{"everything is finished", "FILL 1 3; GROUP g 3", `g 0-0`, `["3" "" "" ""]`, "S 1 2 3 · g at 3 · late at 0"},
-		{"an entry is pending", "FILL 1 3; GROUP g 1; READ g m 2; SET S:began:g 1-0", `g 0-0`, `["3" "2" "1" ""]`, "S 1 2 3 · g at 3 pending 2:m 3:m · late at 0"},
-		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + laggingPosition, `g 0-0`, `["1" "1" "" "late"]`,
+		{"everything is finished", "FILL 1 3; GROUP g 3", `g 0-0 ""`, `["" "3" "" "" ""]`, "S 1 2 3 · g at 3 · late at 0"},
+		{"an entry is pending", "FILL 1 3; GROUP g 1; READ g m 2; SET S:began:g 1-0", `g 0-0 ""`, `["" "3" "2" "1" ""]`, "S 1 2 3 · g at 3 pending 2:m 3:m · late at 0"},
+		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + laggingPosition, `g 0-0 ""`, `["" "1" "1" "" "late"]`,
 			"S 3 · g at end pending 3:m · late 1 at 1 pending 1:m"},
-		{"no group", "FILL 1 3", `g 0-0`, "[]", "S 1 2 3 · g none"},
-		{"ahead", "FILL 1 3; GROUP g 9", `g 2-0`, `["2" "" "" "" "9"]`, "S 1 2 3 · g at 2 · late at 0"},
-		{"ahead, and what it was given is not known", "FILL 1 3; GROUP g 9", `g 0-0`, `["0" "" "" "" "9"]`, "S 1 2 3 · g at 0 · late at 0"},
-		{"ahead, and given ids of a stream that is gone", "FILL 1 3; GROUP g 9", `g 9-0`, `["0" "" "" "" "9"]`, "S 1 2 3 · g at 0 · late at 0"},
+		{"no group", "FILL 1 3", `g 0-0 ""`, "[]", "S 1 2 3 · g none"},
+		{"ahead", "FILL 1 3; GROUP g 9", `g 2-0 ""`, `["" "2" "" "" "" "9"]`, "S 1 2 3 · g at 2 · late at 0"},
+		{"ahead, and what it was given is not known", "FILL 1 3; GROUP g 9", `g 0-0 ""`, `["" "0" "" "" "" "9"]`, "S 1 2 3 · g at 0 · late at 0"},
+		{"ahead, and given ids of a stream that is gone", "FILL 1 3; GROUP g 9", `g 9-0 ""`, `["" "0" "" "" "" "9"]`, "S 1 2 3 · g at 0 · late at 0"},
 	})
 }
 

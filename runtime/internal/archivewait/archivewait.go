@@ -31,54 +31,8 @@ type Waiters struct {
 	// Request asks the archiver to run immediately. It is called before each read.
 	Request func(context.Context)
 
-	mu           sync.Mutex
-	readers      []*reader
-	confirmedIDs recentIDs
-}
-
-// Unconfirmed returns the IDs that no recent read has found in the archive, so that a consumer need
-// not repeat the read that confirmed an append. The omitted IDs were archived, but may have been
-// erased since.
-func (w *Waiters) Unconfirmed(ids []evtid.ID) (rest []evtid.ID) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, id := range ids {
-		if _, found := w.confirmedIDs.search(id); !found {
-			rest = append(rest, id)
-		}
-	}
-	return rest
-}
-
-const (
-	// recentSpan and maxRecent limit the age and the number of IDs in a recentIDs. A few seconds
-	// suffice, because consumers learn the watermark about once a second and do not ask about
-	// records below it.
-	recentSpan = 3 * time.Second
-	maxRecent  = 1 << 16
-)
-
-// recentIDs is a sorted set that discards its oldest IDs.
-type recentIDs []evtid.ID
-
-func (r *recentIDs) search(id evtid.ID) (at int, found bool) {
-	if n := len(*r); n == 0 || (*r)[n-1].Less(id) {
-		return n, false
-	}
-	return slices.BinarySearchFunc(*r, id, evtid.ID.Compare)
-}
-
-func (r *recentIDs) add(id evtid.ID) {
-	at, found := r.search(id)
-	if found {
-		return
-	}
-	ids := slices.Insert(*r, at, id)
-	oldest := ids[len(ids)-1].UnixMilli() - recentSpan.Milliseconds()
-	for len(ids) > maxRecent || ids[0].UnixMilli() < oldest {
-		ids = ids[1:]
-	}
-	*r = ids
+	mu      sync.Mutex
+	readers []*reader
 }
 
 // Ticket represents the wait for one record.
@@ -207,7 +161,6 @@ func (w *Waiters) confirmRecord(r *reader, id evtid.ID) {
 	defer w.mu.Unlock()
 	r.complete(id.Prev(), evtlog.ErrNotArchived)
 	r.complete(id, nil)
-	w.confirmedIDs.add(id)
 	r.position = id.Next()
 	w.stopIfUnused(r)
 }

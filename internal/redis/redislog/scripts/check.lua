@@ -3,9 +3,9 @@
 --
 -- KEYS: as in place.lua
 -- ARGV: group, an ID up to which the group is known to have read
--- Reply: an empty list if the group does not exist. Otherwise: the ID up to which it has read; its
--- oldest pending entry or ''; its start position if it was created at '$', or ''; 'late' if it is
--- lagging, or ''; and its previous position if it was moved.
+-- Reply: an empty list if the group does not exist. Otherwise: the epoch; the ID up to which the
+-- group has read; its oldest pending entry or ''; its start position if it was created at '$', or '';
+-- 'late' if it is lagging, or ''; and its previous position if it was moved.
 local live, catchup, trimmed = KEYS[1], KEYS[2], KEYS[3]
 local group, position, top = ARGV[1], position_of(KEYS[1], ARGV[1]), last_id(KEYS[1])
 if not position then return {} end
@@ -29,4 +29,4 @@ if state == 'late' then
 else
   position = later(position, last_id(catchup)) -- the group has read all of it
 end
-return {position, oldest, redis.call('GET', KEYS[5]) or '', state, moved}
+return {epoch, position, oldest, redis.call('GET', KEYS[4]) or '', state, moved}

@@ -1,11 +1,10 @@
 -- Creates a group at a position, or moves a group there. A move discards the group's pending
 -- entries.
 --
--- KEYS: live stream, catch-up stream, trim mark, rewind mark, the group's start position, the
--- group's missed range
+-- KEYS: live stream, catch-up stream, trim mark, the group's start position, the group's missed range
 -- ARGV: group, position ('$' for the end of the stream), and a mode:
---   - 'create' leaves an existing group where it is. It is followed by the published watermark, and
---     by an entry that the group had received or '0-0' (with '$', by the archive's watermark).
+--   - 'create' leaves an existing group where it is. It is followed by an entry that the group had
+--     received, or '0-0'.
 --   - 'move' always moves the group.
 --   - 'back' moves the group only backwards, and only if no pending entry would be lost.
 --
@@ -26,7 +25,7 @@ if ARGV[3] == 'back' then
   local above = less(position, at)
   local kept = #redis.pcall('XPENDING', live, group, '-', position, 1) + #redis.pcall('XPENDING', catchup, group, '-', position, 1)
   if above and kept > 0 then return 0 end
-  redis.call('DEL', KEYS[5])
+  redis.call('DEL', KEYS[4])
   if not above then return 1 end
   if not is_lagging and not less(position, last_id(catchup)) and not has_above(trimmed, position) then
     -- Keep the catch-up stream, which records how far the group has read the archived records.
@@ -35,14 +34,13 @@ if ARGV[3] == 'back' then
   end
 end
 
-if ARGV[3] ~= 'back' then redis.call('DEL', KEYS[6]) end
-if create then mark_lost(live, trimmed, KEYS[4], ARGV[4]) end
+if ARGV[3] ~= 'back' then redis.call('DEL', KEYS[5]) end
 local top = later(last_id(live), newest_through(trimmed, '+'))
 if position == '$' then
-  position = later(top, ARGV[5] or top)
-  redis.call('SET', KEYS[5], position)
+  position = top
+  redis.call('SET', KEYS[4], position)
 else
-  redis.call('DEL', KEYS[5])
+  redis.call('DEL', KEYS[4])
 end
 if ARGV[3] == 'move' and not is_catchup_stream(catchup, group) and not has_above(trimmed, position) then
   -- Only other programs use this group. It must get no catch-up stream, because they would never
@@ -64,8 +62,9 @@ end
 mark_read(catchup, group, position)
 if has_above(trimmed, position) then
   position = LAGGING_POSITION
-elseif create and ARGV[2] ~= '$' and (less(top, position) or newest_through(live, ARGV[5]) ~= ARGV[5]) then
-  position = '0-0' -- the stream was recreated, so all of its entries are new
+elseif create and ARGV[2] ~= '$' and (less(top, position) or newest_through(live, ARGV[4]) ~= ARGV[4]) then
+  -- The stream was recreated, so all of its entries are new, except those that recovery has hidden.
+  position = has_epoch and newest_through(trimmed, '+') or '0-0'
 else
   position = earlier(position, top)
 end
