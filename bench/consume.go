@@ -272,7 +272,7 @@ const (
 	scriptPending = 10_000
 )
 
-// longestScript measures how long a single Lua script blocks Redis during a seek, a rewind or a
+// longestScript measures how long a single Lua script blocks Redis during a seek or a
 // trim of a stream with many groups and pending records. Redis reports wall-clock time, so a busy
 // machine inflates the result.
 func longestScript(ctx context.Context, e *env) (sample, error) {
@@ -281,7 +281,7 @@ func longestScript(ctx context.Context, e *env) (sample, error) {
 	for _, work := range []struct {
 		name string
 		run  func(ctx context.Context, e *env, log *redislog.Log) error
-	}{{"seek", seekFirstGroup}, {"rewind", rewindAllGroups}, {"trim and fill", trimPastGroups}} {
+	}{{"seek", seekFirstGroup}, {"trim and fill", trimPastGroups}} {
 		took, err := e.scriptTime(ctx, work.run)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", work.name, err)
@@ -363,16 +363,6 @@ func createPendingGroup(ctx context.Context, log *redislog.Log, i int) error {
 
 func seekFirstGroup(ctx context.Context, _ *env, log *redislog.Log) error {
 	_, err := log.Group("g0").Seek(ctx, evtid.ID{}, evtid.ID{}, false)
-	return err
-}
-
-// rewindAllGroups moves all groups back, as if Redis had lost all archived records.
-func rewindAllGroups(ctx context.Context, _ *env, log *redislog.Log) error {
-	last, err := log.Last(ctx)
-	if err != nil {
-		return err
-	}
-	_, err = log.Compare(ctx, last)
 	return err
 }
 

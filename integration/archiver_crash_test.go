@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -64,7 +65,7 @@ var errCrash = errors.New("crash")
 // it.
 func runArchiverCycle(t *testing.T, f *crashInjector, mayCrash bool) {
 	t.Helper()
-	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Interval: time.Hour}, f, f)
+	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Interval: time.Hour}, f, f, recoverytest.New(f.Log, f, nil))
 	system := supervise.NewSystem(supervise.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err := system.Start(testContext(t), a.Spec()); err != nil {
 		t.Fatal(err)
@@ -114,23 +115,23 @@ func (f *crashInjector) Append(ctx context.Context, s evtlog.StreamName, prev ev
 	return w, err
 }
 
-func (f *crashInjector) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, error) {
+func (f *crashInjector) Watermark(ctx context.Context, s evtlog.StreamName) (evtid.ID, error) {
 	f.hasCrashed = f.hasCrashed && f.crashAt != ""
 	if f.hasCrashed {
-		return redislog.Rewind{}, errCrash
+		return evtid.ID{}, errCrash
 	}
-	return f.Log.Compare(ctx, w)
+	return f.Archive.Watermark(ctx, s)
 }
 
-func (f *crashInjector) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
+func (f *crashInjector) PublishWatermark(ctx context.Context, in redislog.State, w evtid.ID) error {
 	if err := f.at("before the watermark is published"); err != nil {
-		return false, err
+		return err
 	}
-	published, err := f.Log.Publish(ctx, run, prev, w)
+	err := f.Log.PublishWatermark(ctx, in, w)
 	if crash := f.at("after the watermark is published"); crash != nil {
-		return false, crash
+		return crash
 	}
-	return published, err
+	return err
 }
 
 func (f *crashInjector) TrimThrough(ctx context.Context, through, archived evtid.ID) (redislog.TrimResult, error) {

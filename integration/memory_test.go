@@ -54,7 +54,7 @@ func startSmallRuntime(t *testing.T, store archive.Archive) *smallRuntime {
 	t.Cleanup(func() { _ = r.client.Close() })
 	r.Runtime, err = runtime.Start(wait.Context(t), runtime.Config{Redis: r.redis, Archive: store, Logger: logger, Observer: func(n notice.Notice) {
 		switch n.(type) {
-		case notice.Lost, notice.Rewound:
+		case notice.Lost, notice.Recovered:
 			t.Errorf("unexpected notice %#v", n)
 		}
 	}})

@@ -142,19 +142,6 @@ type Lost struct {
 	Reason string
 }
 
-// Rewound is reported when consumer groups are moved back because they may have missed archived
-// records. This happens if Redis restarted without its newest records, another Redis client trimmed
-// the stream, or an archiver stopped before recording its progress in Redis.
-//
-// The groups receive the affected range from the archive, followed by all newer records, so records
-// that they have already handled can be redelivered.
-type Rewound struct {
-	// Stream is the name of the affected stream.
-	Stream evtlog.StreamName
-	// After (exclusive) and To (inclusive) bound the IDs of the records that may have been missed.
-	After, To evtid.ID
-}
-
 // RecoveryStarted is reported when this process begins to compare a stream in Redis with its archive,
 // because Redis may have lost data. Until the recovery ends, everything except plain appends waits.
 type RecoveryStarted struct {
@@ -357,7 +344,6 @@ type ServerWarning struct {
 	Cleared bool
 }
 
-func (Rewound) notice()            {}
 func (RecoveryStarted) notice()    {}
 func (Recovered) notice()          {}
 func (GroupRestored) notice()      {}

@@ -60,11 +60,11 @@ func wantWholeLog(t *testing.T, s *Stream, want []evtid.ID) {
 	}
 }
 
-// forbidLosses fails the test if the runtime reports a Lost or Rewound notice.
+// forbidLosses fails the test if the runtime reports a Lost or Recovered notice.
 func forbidLosses(t *testing.T, rt *Runtime) {
 	rt.observers.add(func(e notice.Notice) {
 		switch e.(type) {
-		case notice.Lost, notice.Rewound:
+		case notice.Lost, notice.Recovered:
 			t.Errorf("reported: %#v", e)
 		}
 	})

@@ -144,7 +144,7 @@ func TestEveryNoticeHasLogMessage(t *testing.T) {
 	notices := []notice.Notice{
 		notice.SecondWriter{}, notice.StateChanged{}, notice.Restarted{}, notice.Archived{}, notice.Trimmed{}, notice.Lost{}, notice.Drained{},
 		notice.Reclaimed{}, notice.HandlerFailed{}, notice.DeadLettered{}, notice.GroupRecreated{}, notice.Unbranded{},
-		notice.ServerWarning{}, notice.ServerWarning{Cleared: true}, notice.Rewound{}, notice.GroupRestored{}, notice.PositionsNotStored{}, notice.GroupRepositioned{}, notice.GroupStartedAtEnd{}, notice.ForeignRecord{},
+		notice.ServerWarning{}, notice.ServerWarning{Cleared: true}, notice.GroupRestored{}, notice.PositionsNotStored{}, notice.GroupRepositioned{}, notice.GroupStartedAtEnd{}, notice.ForeignRecord{},
 	}
 	kinds := map[string]bool{}
 	for _, e := range notices {

@@ -95,8 +95,6 @@ func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 			msg = "records may be lost"
 		}
 		return slog.LevelError, msg, []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
-	case notice.Rewound:
-		return slog.LevelWarn, "Redis may be missing archived records, groups will read them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
 	case notice.RecoveryStarted:
 		return slog.LevelInfo, "recovery started", []any{"stream", e.Stream, "reason", e.Reason}
 	case notice.Recovered:

@@ -95,8 +95,8 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: s.firstUpload.Observer(rt.cfg.Observer), OnPublish: func() { s.positions.Notify() },
-			OnArchive: s.losses.Archived, Memory: s.archiverBudget(),
-		}, redis, cfg.Archive)
+			Memory: s.archiverBudget(),
+		}, redis, cfg.Archive, s.recovery)
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 	}
 	return s
@@ -149,7 +149,17 @@ func (s *Stream) backgroundActors(monitor *activity.Monitor) []supervise.Spec {
 	if s.role == writerRole {
 		specs = slices.Concat(specs, s.trimmers(), s.upkeepSpecs())
 	}
-	return append(specs, monitor.Spec(), s.lossDetector())
+	specs = append(specs, monitor.Spec())
+	if s.mayLoseRecords() {
+		specs = append(specs, s.lossDetector())
+	}
+	return specs
+}
+
+// mayLoseRecords reports whether a record can be acknowledged before it is archived. That is always
+// so for dead letters, whose appends do not wait for the archive.
+func (s *Stream) mayLoseRecords() bool {
+	return s.role == deadLetterRole || s.cfg.Durability != Commit
 }
 
 func (rt *Runtime) isTemporary() bool { return rt.host != nil && rt.host.Temporary() }
@@ -172,25 +182,20 @@ func (s *Stream) expireAtOpen(ctx context.Context) {
 		return
 	}
 	for _, stream := range []*Stream{s, s.Dead()} {
-		expire := func(ctx context.Context) error { return stream.restoreAndExpire(ctx, s.cfg.Expire) }
+		expire := func(ctx context.Context) error { return stream.expireIfDue(ctx, s.cfg.Expire) }
 		if err := s.rt.firstExpiries.run(ctx, openExpiryTimeout, expire); err != nil {
 			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "err", err)
 		}
 	}
 }
 
-func (s *Stream) restoreAndExpire(ctx context.Context, expire time.Duration) error {
+func (s *Stream) expireIfDue(ctx context.Context, expire time.Duration) error {
 	due, err := s.tiers().MayHaveExpired(ctx, expire)
 	if err != nil {
 		return err
 	}
 	if !due {
 		return nil
-	}
-	// Expiry ends at the watermark published in Redis. If Redis is empty, recovery publishes it
-	// again.
-	if _, err := s.recovery.AwaitReadable(ctx); err != nil {
-		return err
 	}
 	return s.tiers().Expire(ctx, expire)
 }
@@ -256,8 +261,10 @@ func (s *Stream) startWriter(ctx context.Context) error {
 }
 
 func (s *Stream) onCommit(oldest, newest evtid.ID, n int) {
-	s.losses.Committed(oldest) // the stream may have been deleted in the middle of the flush
-	s.losses.Committed(newest)
+	if s.mayLoseRecords() {
+		s.losses.Committed(oldest) // the stream may have been deleted in the middle of the flush
+		s.losses.Committed(newest)
+	}
 	s.activity.Touch()
 	if s.archiver != nil {
 		s.archiver.Notify(n)

@@ -16,7 +16,7 @@ import (
 //
 // If the stream has an archive, the records are archived first and remain available to readers and
 // groups. Trim returns an error and removes nothing if the archive is unavailable, lacks records
-// that Redis regards as archived, or appears to belong to another deployment.
+// that Redis regards as archived, or belongs to another deployment.
 //
 // Without an archive the records are permanently lost, and a group that had not read them reports
 // the loss. To prevent accidents, Trim fails if you opened the stream without an archive while

@@ -16,7 +16,7 @@ import (
 )
 
 // run runs the components of an archiver until stop is called.
-func run(t *testing.T, a *Archiver) (stop func()) {
+func run(t *testing.T, a *worker) (stop func()) {
 	t.Helper()
 	system := supervise.NewSystem(supervise.Config{})
 	if err := system.Start(t.Context(), a.Spec(), a.CatchUpSpec()); err != nil {
@@ -87,9 +87,7 @@ func TestLaggingGroupCatchesUp(t *testing.T) {
 	w := newFixture(t)
 	const records = 3000
 	w.append(records)
-	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
-		t.Fatal(err)
-	}
+	w.newCountingGroup("g")
 	run(t, w.archiver(Config{Keep: evtlog.KeepLast(100)}, nil))
 	wait.For(t, "trimmed", func() bool { return len(w.inRedis()) == 100 })
 	consumer, err := w.log.Group("g").NewReader(t.Context(), "m")

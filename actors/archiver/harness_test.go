@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -69,7 +70,7 @@ func (w *fixture) reset() {
 			w.t.Fatal(err)
 		}
 		w.t.Cleanup(func() { _ = client.Close() })
-		w.log = client.Log(feed)
+		w.log = client.ArchivedLog(feed)
 	}
 }
 
@@ -112,15 +113,15 @@ func events[E notice.Notice](w *fixture) (out []E) {
 	return out
 }
 
-// archiver returns a new archiver, as another process would create it. If log is nil, the archiver
-// uses w.log.
-func (w *fixture) archiver(cfg Config, log Log) *Archiver {
+// archiver returns the worker of a new archiver, as another process would create it. If log is nil,
+// the archiver uses w.log.
+func (w *fixture) archiver(cfg Config, log Log) *worker {
 	w.t.Helper()
 	if log == nil {
 		log = w.log
 	}
 	cfg.Stream, cfg.Observer = feed, w.observe
-	return New(cfg, fixedClockLog{log}, w.arch)
+	return New(cfg, fixedClockLog{log}, w.arch, recoverytest.New(w.log, w.arch, w.observe)).newWorker()
 }
 
 // fixedClockLog is a Log whose clock is stopped at one hour after noon.
@@ -179,8 +180,8 @@ func (w *fixture) check() {
 }
 
 // regularCycle runs one tick, and treats activity.ErrUnfinished as success.
-func (a *Archiver) regularCycle(ctx context.Context) error {
-	if err := a.tick(ctx); !errors.Is(err, activity.ErrUnfinished) {
+func (w *worker) regularCycle(ctx context.Context) error {
+	if err := w.tick(ctx); !errors.Is(err, activity.ErrUnfinished) {
 		return err
 	}
 	return nil

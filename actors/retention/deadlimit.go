@@ -156,8 +156,7 @@ func (d *DeadLimit) trim(ctx context.Context, limit int) error {
 	}
 	oldest := d.sizes[0].id
 	res, err := d.Dead.TrimThrough(ctx, through, watermark)
-	var moved *redislog.WatermarkError
-	if errors.As(err, &moved) {
+	if redislog.IsOutdated(err) {
 		return nil // the next call reads the new watermark
 	}
 	if res.Removed > 0 {

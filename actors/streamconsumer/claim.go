@@ -59,11 +59,7 @@ func (c *claimSchedule) due(now time.Time) bool { return !now.Before(c.at) }
 // checked notes the result of a check of the group.
 func (c *claimSchedule) checked(g redislog.GroupState, waits bool) {
 	c.idle.checked(g, waits)
-	c.cursor.KeepTrimmed = !g.Archived.IsZero()
 }
-
-// keepsTrimmed reports whether a record that another program has trimmed stays pending for the archiver.
-func (c *claimSchedule) keepsTrimmed() bool { return c.cursor.KeepTrimmed }
 
 // claimed schedules the next claim, which is due immediately if this claim found records.
 func (c *claimSchedule) claimed(found int) {

@@ -179,13 +179,9 @@ func (m orderedScheduler) peekPage() error {
 
 // obstacle returns the reason why the scan cannot move past a record yet, or nil.
 func (m orderedScheduler) obstacle(e redislog.PeekedEntry) error {
-	switch {
-	case e.Member != orderedName:
+	if e.Member != orderedName {
 		return fmt.Errorf("ordered group %s is waiting for record %s, which consumer %s read without Ordered; stop that consumer, so that its records can be claimed after %s",
 			m.cfg.Group, e.ID, e.Member, m.cfg.MinIdle)
-	case e.Missing && e.Source == evtlog.Live && m.claims.keepsTrimmed():
-		return fmt.Errorf("ordered group %s is waiting for record %s, which another Redis client trimmed; run a process that writes %s with its archive",
-			m.cfg.Group, e.ID, m.cfg.Stream)
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
@@ -107,7 +106,7 @@ func forgetArchived(ctx context.Context, s *runner, e *entry) error {
 		if err := s.redis.up(ctx); err != nil {
 			return err
 		}
-		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), recovery.LeaseName), "a dead process", "PX", 2000)
+		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), redislog.RecoveryLease), "a dead process", "PX", 2000)
 		return err
 	})
 }

@@ -37,8 +37,8 @@ func threeRestarts(w *testEnv, cfg runtime.ConsumerConfig, deadLetters bool, wip
 		p.consume(h, cfg)
 		p.archiveAndTrim()
 		must(w.t, p.rt.Drain(w.ctx))
-		if rewound, restored := noticesOf[notice.Rewound](p), noticesOf[notice.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
-			w.t.Errorf("want one event of each kind: %+v, %+v", rewound, restored)
+		if recovered, restored := noticesOf[notice.Recovered](p), noticesOf[notice.GroupRestored](p); recoveriesOf(recovered) != 1 || len(restored) != 1 {
+			w.t.Errorf("want one event of each kind: %+v, %+v", recovered, restored)
 		}
 	}
 	h.expect(w.t, append(ids, p.catchUp(h)))
@@ -47,8 +47,8 @@ func threeRestarts(w *testEnv, cfg runtime.ConsumerConfig, deadLetters bool, wip
 	}
 }
 
-func rewoundOf(events []notice.Rewound) int {
-	return len(slices.DeleteFunc(events, func(e notice.Rewound) bool { return e.Stream != name }))
+func recoveriesOf(events []notice.Recovered) int {
+	return len(slices.DeleteFunc(events, func(e notice.Recovered) bool { return e.Stream != name }))
 }
 
 func listDeadLetters(p *process) (all []runtime.DeadLetter) {

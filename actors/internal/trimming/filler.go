@@ -32,7 +32,7 @@ const (
 // CatchUpLog is the part of *redislog.Log that a Filler uses.
 type CatchUpLog interface {
 	LaggingGroups(ctx context.Context) ([]redislog.LaggingGroup, error)
-	PublishedWatermark(ctx context.Context) (evtid.ID, error)
+	State(ctx context.Context) (redislog.State, error)
 	Fill(ctx context.Context, g redislog.LaggingGroup, records []evtlog.Record) (done bool, err error)
 	Return(ctx context.Context, g redislog.LaggingGroup, through evtid.ID) (done bool, err error)
 }
@@ -46,6 +46,8 @@ type Filler struct {
 	Stream evtlog.StreamName
 	// Archive is nil for a stream without an archive, whose groups lose the trimmed records.
 	Archive archive.Archive
+	// Recover, if not nil, waits for the stream's recovery, and fails if Archive is the wrong archive.
+	Recover func(context.Context) (redislog.State, error)
 	// Budget, if not nil, limits the total memory of all catch-up streams.
 	Budget Budget
 	// OnLost is called for each range of records that a group can no longer receive.
@@ -135,7 +137,7 @@ func (f *Filler) FillOnce(ctx context.Context) (anyLagging, progress bool, err e
 	chunks := make(map[string]evtid.ID, len(groups))
 	for _, g := range groups {
 		chunkStart, known := f.lastChunk[g.Group]
-		if !known || g.Filled.Less(chunkStart) { // the group has just started lagging, or was rewound
+		if !known || g.Filled.Less(chunkStart) { // the group has just started lagging, or was moved back
 			chunkStart = g.Filled
 		}
 		chunks[g.Group] = chunkStart
@@ -213,13 +215,20 @@ func (f *Filler) advanceGroup(ctx context.Context, g redislog.LaggingGroup) (adv
 	return advanced, err
 }
 
-// readWatermark refreshes f.watermark. current is false if Redis shows a higher watermark than this
-// process's archive. The records are then in another archive, and the groups must wait for a
-// process that has opened it.
+// readWatermark refreshes f.watermark. current is false if the groups must wait, either because
+// Redis shows that their records are in another archive, or because a recovery has yet to publish the
+// watermark that would show this.
 func (f *Filler) readWatermark(ctx context.Context) (current bool, err error) {
-	published, err := f.Log.PublishedWatermark(ctx) // read first, because it trails the archive's watermark
+	readState := f.Recover
+	if readState == nil {
+		readState = f.Log.State
+	}
+	state, err := readState(ctx) // read first, because Redis trails the archive's watermark
 	if err != nil {
 		return false, err
+	}
+	if state.Phase == redislog.Checking || state.Phase == redislog.Diverged {
+		return false, nil
 	}
 	var w evtid.ID
 	if f.Archive != nil {
@@ -228,7 +237,7 @@ func (f *Filler) readWatermark(ctx context.Context) (current bool, err error) {
 			return false, err
 		}
 	}
-	if w.Less(published) {
+	if w.Less(state.Published) {
 		return false, nil
 	}
 	f.watermark = w

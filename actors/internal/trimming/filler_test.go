@@ -1,6 +1,7 @@
 package trimming
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -8,8 +9,10 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -40,11 +43,11 @@ func newLaggingGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archive
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	log, arch := client.Log(feed), archivetest.NewMemory()
-	w, err := arch.Append(t.Context(), feed, evtid.ID{}, all)
+	_, err = arch.Append(t.Context(), feed, evtid.ID{}, all)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := log.Compare(t.Context(), w); err != nil {
+	if _, err := recoverytest.New(log, arch, nil).Await(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
@@ -148,5 +151,27 @@ func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
 		if lagging, progress, err := f.FillOnce(t.Context()); !lagging || progress || err != nil {
 			t.Errorf("%s: lagging %v, progress %v, %v; want that the group waits", name, lagging, progress, err)
 		}
+	}
+}
+
+func TestFillerRejectsTheWrongArchive(t *testing.T) {
+	t.Parallel()
+	log, arch := newLaggingGroup(t, records(t, 3))
+	wrong := &recovery.WrongArchiveError{Stream: feed, OtherLog: true}
+	f := Filler{Log: log, Stream: feed, Archive: arch, Recover: func(context.Context) (redislog.State, error) { return redislog.State{}, wrong }}
+	if _, progress, err := f.FillOnce(t.Context()); progress || !errors.Is(err, wrong) {
+		t.Errorf("progress %v, %v", progress, err)
+	}
+}
+
+func TestFillerWaitsForRecovery(t *testing.T) {
+	t.Parallel()
+	log, arch := newLaggingGroup(t, records(t, 3))
+	if err := log.EndEpoch(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f := Filler{Log: log, Stream: feed, Archive: arch}
+	if lagging, progress, err := f.FillOnce(t.Context()); !lagging || progress || err != nil {
+		t.Errorf("lagging %v, progress %v, %v; want that the group waits", lagging, progress, err)
 	}
 }

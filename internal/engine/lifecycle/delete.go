@@ -44,17 +44,19 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 	return nil
 }
 
-// checkTiers returns an error if the stream has records in a tier that is not configured, or if its
-// Redis key holds another data type.
+// checkTiers returns an error if the stream has records in a tier that is not configured, if the
+// archive is the wrong one, or if its Redis key holds another data type.
 func (s Stream) checkTiers(ctx context.Context) error {
 	if _, err := s.Redis.Info(ctx); err != nil {
 		return err
 	}
-	_, hasBucket := s.Archive.(tier.BucketArchive)
-	if _, err := s.verifiedWatermark(ctx); err != nil {
+	if s.Archive == nil {
+		return s.checkUnarchived(ctx)
+	}
+	if err := s.Recovery.Verify(ctx); err != nil {
 		return err
 	}
-	if s.Archive == nil || hasBucket {
+	if _, hasBucket := s.Archive.(tier.BucketArchive); hasBucket {
 		return nil
 	}
 	f, err := s.Archive.Floor(ctx, s.name())
@@ -84,11 +86,16 @@ func (s Stream) delete(ctx context.Context) error {
 		}
 		defer end()
 	}
-	if err := s.Redis.Delete(ctx); err != nil {
+	if s.Archive == nil {
+		return s.Redis.Delete(ctx)
+	}
+	resume, err := s.Recovery.Suspend(ctx)
+	if err != nil {
 		return err
 	}
-	if s.Archive == nil {
-		return nil
+	defer resume()
+	if err := s.Redis.Delete(ctx); err != nil {
+		return err
 	}
 	if err := s.dropAll(ctx, s.name()); err != nil {
 		return err

@@ -44,7 +44,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		wanted[key] = true
 	}
 	matches := func(r evtlog.Record) bool { return wanted[r.Key()] }
-	if _, err := s.verifiedWatermark(ctx); err != nil {
+	if _, err := s.syncedWatermark(ctx); err != nil {
 		return 0, err
 	}
 	if s.Snapshots != nil {
@@ -160,10 +160,10 @@ func (s Stream) findInRedis(ctx context.Context, matches func(evtlog.Record) boo
 }
 
 // trimErased removes the given records from Redis, as far as they are archived. It retries if the
-// watermark moves concurrently.
+// watermark or the epoch changes concurrently.
 func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
 	for {
-		published, err := s.verifiedWatermark(ctx)
+		published, err := s.syncedWatermark(ctx)
 		if err != nil {
 			return err
 		}
@@ -173,7 +173,7 @@ func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
 		}
 		res, err := s.Redis.TrimErased(ctx, archived, published)
 		s.reportTrim(res, "") // no group skips records
-		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
+		if !redislog.IsOutdated(err) {
 			return err
 		}
 	}

@@ -176,8 +176,7 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 		return err
 	}
 	// Do not raise the archive's floor above the last ID that was trimmed from Redis. The unused
-	// IDs in between would be mistaken for records that another client trimmed before the groups
-	// read them.
+	// IDs in between would be mistaken for records that expired before the groups read them.
 	mark, err := s.Redis.Trimmed(ctx)
 	if err != nil {
 		return err

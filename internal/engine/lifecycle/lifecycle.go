@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
@@ -31,6 +32,7 @@ const pageSize = 1000
 type Stream struct {
 	Redis    *redislog.Log
 	Archive  archive.Archive
+	Recovery *recovery.Recoverer
 	Observer notice.Observer
 	// Snapshots is nil if entity snapshots are stored in Redis.
 	Snapshots *snapshotstore.Store
@@ -46,29 +48,32 @@ func (s Stream) upload(ctx context.Context) error {
 	return nil
 }
 
-// watermarks returns the watermark that is published in Redis and the archive's own watermark. They
-// are read in that order, so that the archive normally cannot appear to be behind.
-func (s Stream) watermarks(ctx context.Context) (published, watermark evtid.ID, err error) {
-	published, err = s.Redis.PublishedWatermark(ctx)
+// syncedWatermark recovers the stream if necessary, and returns the published watermark. It fails
+// unless s.Archive is the stream's archive. The result is zero if the stream does not exist.
+func (s Stream) syncedWatermark(ctx context.Context) (evtid.ID, error) {
+	if s.Archive == nil {
+		return evtid.ID{}, s.checkUnarchived(ctx)
+	}
+	state, err := s.Recovery.Sync(ctx)
 	if err != nil {
-		return published, watermark, err
+		return evtid.ID{}, err
 	}
-	if s.Archive != nil {
-		watermark, err = s.Archive.Watermark(ctx, s.name())
+	if !state.Ready() {
+		return evtid.ID{}, nil
 	}
-	return published, watermark, err
+	return state.Published, nil
 }
 
-// verifiedWatermark returns the published watermark, or an error if the archive is behind it.
-func (s Stream) verifiedWatermark(ctx context.Context) (evtid.ID, error) {
-	published, watermark, err := s.watermarks(ctx)
+// checkUnarchived returns an error if any process is known to archive the stream.
+func (s Stream) checkUnarchived(ctx context.Context) error {
+	state, err := s.Redis.State(ctx)
 	if err != nil {
-		return published, err
+		return err
 	}
-	if watermark.Less(published) {
-		return published, fmt.Errorf("%s is archived through %s in an archive that this process does not use; specify that archive, or run evtlog restore", s.name(), published)
+	if s.Redis.IsArchived() || state.Settings.Archive != "" || !state.Published.IsZero() {
+		return fmt.Errorf("%s is archived in an archive that this process does not use; specify that archive, or run evtlog restore", s.name())
 	}
-	return published, nil
+	return nil
 }
 
 // trimExpired removes the archived records at or below through from Redis, and returns the ID that
@@ -76,7 +81,7 @@ func (s Stream) verifiedWatermark(ctx context.Context) (evtid.ID, error) {
 // [*redislog.HeldError].
 func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 	for {
-		published, err := s.verifiedWatermark(ctx)
+		published, err := s.syncedWatermark(ctx)
 		through = evtid.Earlier(through, published)
 		if err != nil {
 			return through, err
@@ -89,7 +94,7 @@ func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, er
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held
 		}
-		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
+		if !redislog.IsOutdated(err) {
 			return through, err
 		}
 	}
@@ -107,16 +112,20 @@ func (s Stream) reportTrim(res redislog.TrimResult, reason string) {
 }
 
 // Reconcile advances an archive that was restored from a backup to the watermark that is published
-// in Redis. It copies the records that Redis still contains, and records the others as lost. Redis
-// is not modified, so group positions stay as they are.
+// in Redis. It copies the records that Redis still contains, and records the others as lost. The next
+// recovery then accepts the archive, whatever its identity.
 func (s Stream) Reconcile(ctx context.Context) error {
 	for {
-		published, watermark, err := s.watermarks(ctx)
+		published, err := s.Redis.PublishedWatermark(ctx)
+		if err != nil {
+			return err
+		}
+		watermark, err := s.Archive.Watermark(ctx, s.name())
 		if err != nil {
 			return err
 		}
 		if !watermark.Less(published) {
-			return nil
+			return s.Redis.ForgetArchive(ctx)
 		}
 		page, _, err := s.Redis.Page(ctx, watermark, published, pageSize)
 		if err != nil {
@@ -145,9 +154,6 @@ func (s Stream) Reconcile(ctx context.Context) error {
 // with an error. It first calls flush if some of the records are not archived yet. s.Archive may be
 // nil for a stream without an archive.
 func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.Context) error) (removed int64, err error) {
-	if err := s.checkSameLog(ctx); err != nil {
-		return 0, err
-	}
 	for {
 		published, err := s.archiveThrough(ctx, through, flush)
 		if err != nil {
@@ -156,7 +162,7 @@ func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.C
 		res, err := s.Redis.TrimThrough(ctx, through, published)
 		removed += res.Removed
 		s.reportTrim(res, "trimmed on request before the group finished them")
-		if _, moved := errors.AsType[*redislog.WatermarkError](err); moved {
+		if redislog.IsOutdated(err) {
 			continue
 		}
 		if err != nil {
@@ -173,7 +179,7 @@ func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.C
 // watermark. Without an archive it returns the zero ID, or an error if another process archives the
 // stream.
 func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func(context.Context) error) (evtid.ID, error) {
-	published, err := s.verifiedWatermark(ctx)
+	published, err := s.syncedWatermark(ctx)
 	if err != nil {
 		return published, err
 	}
@@ -186,7 +192,7 @@ func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func
 	if err := flush(ctx); err != nil {
 		return evtid.ID{}, err
 	}
-	published, err = s.verifiedWatermark(ctx)
+	published, err = s.syncedWatermark(ctx)
 	if err != nil {
 		return published, err
 	}
@@ -197,7 +203,7 @@ func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func
 }
 
 // checkNoArchiver returns an error if another process holds the archiver's lease. This detects an
-// archiver that has not published a watermark yet.
+// archiver that has not stored its archive's identity yet.
 func (s Stream) checkNoArchiver(ctx context.Context) error {
 	leased, err := s.Redis.Leased(ctx, "archive")
 	if err != nil {
@@ -210,7 +216,7 @@ func (s Stream) checkNoArchiver(ctx context.Context) error {
 }
 
 // checkTrimmed returns an error if Redis still contains a record at or below through. The trim
-// script can decline to trim, for example until the archiver has examined a trim by another client.
+// script can decline to trim, for example if another Redis client has just created a group.
 func (s Stream) checkTrimmed(ctx context.Context, through evtid.ID) error {
 	left, err := s.Redis.PageBefore(ctx, evtid.ID{}, through, 1)
 	if len(left) > 0 {

@@ -69,6 +69,24 @@ func durabilityName(s redislog.Settings) string {
 	return "default or batch"
 }
 
+// IsMismatch reports whether err is a [*WrongArchiveError] or a [*SettingsError], which last until an
+// operator corrects the configuration.
+func IsMismatch(err error) bool {
+	return errors.As(err, new(*WrongArchiveError)) || errors.As(err, new(*SettingsError))
+}
+
+// RequestError reports that a request to the archive has failed.
+type RequestError struct {
+	action string
+	cause  error
+}
+
+// Error implements error.
+func (e *RequestError) Error() string { return fmt.Sprintf("cannot %s: %v", e.action, e.cause) }
+
+// Unwrap returns the cause.
+func (e *RequestError) Unwrap() error { return e.cause }
+
 var errNoPeer = errors.New("this process has no archive, and no other process has recovered the stream; start a process that writes the stream with its archive")
 
 // waitingFor explains why the stream is still not ready.

@@ -2,24 +2,36 @@ package recovery
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-const (
-	// LeaseName names the lease that a process holds while it recovers a stream. Without the lease,
-	// two processes could keep ending each other's epochs.
-	LeaseName = "recovery"
-	// leaseTTL is how long other processes wait if the holder dies.
-	leaseTTL = 3 * time.Second
-)
+// leaseTTL is how long other processes wait if the holder of the lease dies.
+const leaseTTL = 3 * time.Second
+
+// Suspend waits for a running recovery, and keeps all processes from starting another until resume is
+// called. A deletion needs this, because a stream that is gone only from Redis would be recovered.
+func (r *Recoverer) Suspend(ctx context.Context) (resume func(), err error) {
+	for owner := rand.Text(); ; {
+		resume, err = r.holdLease(ctx, owner)
+		if !errors.Is(err, errTryAgain) {
+			return resume, err
+		}
+		if err := supervise.Wait(ctx, pollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
 
 // holdLease acquires the lease, and renews it until release is called. It returns errTryAgain if
-// another process holds the lease.
-func (r *Recoverer) holdLease(ctx context.Context) (release func(), err error) {
-	held, err := r.log.AcquireLease(ctx, LeaseName, r.leaseOwner, leaseTTL)
+// the lease has another owner. Without the lease, two processes could keep ending each other's epochs.
+func (r *Recoverer) holdLease(ctx context.Context, owner string) (release func(), err error) {
+	held, err := r.log.AcquireLease(ctx, redislog.RecoveryLease, owner, leaseTTL)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +43,7 @@ func (r *Recoverer) holdLease(ctx context.Context) (release func(), err error) {
 	var renewer sync.WaitGroup
 	renewer.Go(func() {
 		for supervise.Wait(renewing, leaseTTL/3) == nil {
-			_, _ = r.log.AcquireLease(ctx, LeaseName, r.leaseOwner, leaseTTL)
+			_, _ = r.log.AcquireLease(ctx, redislog.RecoveryLease, owner, leaseTTL)
 		}
 	})
 	return func() {
@@ -39,6 +51,6 @@ func (r *Recoverer) holdLease(ctx context.Context) (release func(), err error) {
 		renewer.Wait()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_ = r.log.ReleaseLease(ctx, LeaseName, r.leaseOwner)
+		_ = r.log.ReleaseLease(ctx, redislog.RecoveryLease, owner)
 	}, nil
 }

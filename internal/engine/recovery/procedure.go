@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"time"
@@ -34,7 +33,7 @@ func (r *Recoverer) attempt(ctx context.Context, g goal) error {
 		// and readers report such a fault.
 		_, _ = r.cfg.Dead().AwaitReadable(ctx)
 	}
-	release, err := r.holdLease(ctx)
+	release, err := r.holdLease(ctx, r.leaseOwner)
 	if err != nil {
 		return err
 	}
@@ -65,6 +64,15 @@ func (p *procedure) run(ctx context.Context) (err error) {
 	}
 	if p.goal.isReached(p.state) {
 		return nil
+	}
+	if !p.state.Exists { // the previous holder of the lease may have deleted the stream
+		archived, err := p.readArchive(ctx)
+		if err != nil {
+			return err
+		}
+		if p.goal.leavesAlone(p.state, archived) {
+			return nil
+		}
 	}
 	if err := p.begin(ctx); err != nil {
 		return err
@@ -187,7 +195,7 @@ func (p *procedure) restoreKeys(ctx context.Context) error {
 func (p *procedure) finish(ctx context.Context) error {
 	if p.settings != p.archived.Settings {
 		if err := p.cfg.Snapshots.StoreSettings(ctx, p.state, p.archived.Settings, p.settings); err != nil {
-			return fmt.Errorf("cannot store the stream's settings in the archive: %w", err)
+			return &RequestError{"store the stream's settings in the archive", err}
 		}
 		p.verified.Store(new(p.settings.Archive))
 	}
@@ -243,7 +251,7 @@ func (p *procedure) archivedRecords(ctx context.Context, span redislog.Span) ite
 		defer timer.Stop()
 		for r, err := range tier.SkipGaps(ctx, p.cfg.Archive, p.stream, archive.Range{After: span.After, To: span.To, AtLeast: span.To}) {
 			if err != nil {
-				err = fmt.Errorf("cannot read the archive: %w", err)
+				err = &RequestError{"read the archive", err}
 			}
 			if !yield(r, err) {
 				return

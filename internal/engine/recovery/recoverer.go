@@ -277,7 +277,7 @@ func (r *Recoverer) await(ctx context.Context, g goal) (redislog.State, error) {
 
 // explain marks an error as the reason for a wait, unless an operator has to correct a mismatch.
 func explain(err error) error {
-	if errors.As(err, new(*WrongArchiveError)) || errors.As(err, new(*SettingsError)) || errors.Is(err, evtlog.ErrRecovering) {
+	if IsMismatch(err) || errors.Is(err, evtlog.ErrRecovering) {
 		return err
 	}
 	return waitingFor(err)
@@ -349,14 +349,14 @@ func (r *Recoverer) readArchive(ctx context.Context) (a archiveState, err error)
 	}
 	a.Stored, err = r.cfg.Snapshots.Stored(ctx)
 	if err != nil {
-		return a, fmt.Errorf("cannot read the stream's settings from the archive: %w", err)
+		return a, &RequestError{"read the stream's settings from the archive", err}
 	}
 	if a.watermark.IsZero() {
 		return a, nil
 	}
 	a.floor, err = r.cfg.Archive.Floor(ctx, r.stream)
 	if err != nil {
-		return a, fmt.Errorf("cannot read the archive's floor: %w", err)
+		return a, &RequestError{"read the archive's floor", err}
 	}
 	return a, nil
 }
@@ -366,7 +366,7 @@ func (r *Recoverer) watermark(ctx context.Context) (evtid.ID, error) {
 	defer cancel()
 	w, err := r.cfg.Archive.Watermark(ctx, r.stream)
 	if err != nil {
-		return w, fmt.Errorf("cannot read the archive's watermark: %w", err)
+		return w, &RequestError{"read the archive's watermark", err}
 	}
 	return w, nil
 }

@@ -22,7 +22,7 @@ var operations = []struct {
 }{
 	{6, (*workload).append}, {6, (*workload).appendAtomically}, {5, (*workload).recoverStream},
 	{3, (*workload).readByKey}, {1, (*workload).readStream}, {1, (*workload).useSnapshots},
-	{5, (*workload).archive}, {4, (*workload).trim}, {2, (*workload).recoverFromForeignTrim}, {2, (*workload).erase},
+	{5, (*workload).archive}, {4, (*workload).trim}, {2, (*workload).acceptForeignTrim}, {2, (*workload).erase},
 	{4, (*workload).createGroup}, {4, (*workload).administerGroup}, {2, (*workload).readGroup}, {9, (*workload).catchUp},
 	{10, (*workload).consume}, {4, (*workload).reassignPending}, {4, (*workload).handleFailures}, {3, (*workload).redrive},
 	{2, (*workload).savePositions}, {2, (*workload).restorePositions}, {2, (*workload).useLease},
@@ -268,18 +268,19 @@ func (w *workload) useSnapshots() {
 }
 
 func (w *workload) archive() {
-	w.log.Compare(w.ctx, w.watermark)
+	if state := w.state(); !state.Ready() || state.Published != w.watermark {
+		w.recoverStream()
+	}
 	batch, _ := w.log.ReadBatch(w.ctx, w.watermark, pick(w.Rand, 3, 1000, 1000))
 	if len(batch.Records) == 0 {
 		return
 	}
-	previous := w.watermark
 	w.archived = append(w.archived, batch.Records...)
 	w.watermark = batch.Records[len(batch.Records)-1].ID
 	if w.oneIn(6) {
 		w.injectFault()
 	}
-	w.log.Publish(w.ctx, batch, previous, w.watermark)
+	w.log.PublishWatermark(w.ctx, batch.State, w.watermark)
 }
 
 func (w *workload) trim() {
@@ -294,23 +295,12 @@ func (w *workload) trim() {
 	)
 }
 
-func (w *workload) recoverFromForeignTrim() {
+func (w *workload) acceptForeignTrim() {
 	w.consume()
 	through := w.pendingEntry().ID
 	w.do("XTRIM", w.log.Stream().Key(), "MINID", through.Next().Entry())
-	w.log.Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: true}, w.count())
-	head, _ := w.log.Head(w.ctx)
-	w.oneOf(
-		func() { w.log.Group(w.group).MarkGone(w.ctx, through, w.watermark) },
-		func() {
-			w.log.AdoptTrim(w.ctx, redislog.Span{After: head.Trimmed, To: through}, w.watermark, head.Checkpoint)
-		},
-	)
-	checkpoint := redislog.Checkpoint{Trimmed: head.Trimmed, Groups: map[string]evtid.ID{w.group: w.recentID()}}
-	if !head.Oldest.IsZero() {
-		checkpoint.Oldest = head.Oldest.Entry()
-	}
-	w.log.SaveCheckpoint(w.ctx, checkpoint, w.watermark)
+	w.log.AcceptRemovals(w.ctx, w.state())
+	w.log.EpochInfo(w.ctx)
 }
 
 func (w *workload) erase() {
@@ -408,7 +398,7 @@ func (w *workload) reassignPending() {
 		func() { w.log.Group(w.group).CountDelivery(w.ctx, e.Consumer, e.ID) },
 		func() { w.log.Group(w.group).RemoveMember(w.ctx, e.Consumer, pick(w.Rand, "", "successor"), time.Hour) },
 		func() {
-			w.log.Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: w.oneIn(2)}, w.count())
+			w.log.Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{}, w.count())
 		},
 	)
 }

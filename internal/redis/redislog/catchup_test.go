@@ -183,9 +183,10 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	}
 
 	srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "0")
-	if _, err := l.Compare(t.Context(), at(2600)); err != nil {
+	if _, _, err := l.Diverge(t.Context(), readyState(t, l), at(2600)); err != nil {
 		t.Fatal(err)
 	}
+	readyState(t, l)
 	wantMissed(Span{To: at(2600)})
 	if _, err := l.Group("g").Create(t.Context(), Oldest()); err != nil { // a member of evtlog joins
 		t.Fatal(err)

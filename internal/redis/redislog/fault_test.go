@@ -128,9 +128,7 @@ func TestPageDisconnectedAtEachByte(t *testing.T) {
 	t.Parallel()
 	proxy, l, _ := faulty(t, Config{})
 	fill(t, l, 1, 2)
-	if ok, err := l.Publish(t.Context(), Batch{}, evtid.ID{}, at(1)); err != nil || !ok {
-		t.Fatal(err)
-	}
+	publish(t, l, 1)
 	for cut := 0; ; cut++ {
 		proxy.CutReplies(cut)
 		page, watermark, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 10)

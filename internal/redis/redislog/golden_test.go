@@ -315,8 +315,8 @@ var goldenDrives = map[string]goldenDrive{
 	"retention sweep, two policies": {setup: tenRecords, run: sweepGolden, differences: []difference{scripted}},
 
 	"put_archived": {run: func(r *goldenRig) {
-		_, err := r.log(r.op.Input.Stream).Publish(r.t.Context(), Batch{}, evtid.ID{}, r.branded(r.op.Input.W))
-		r.must(err)
+		l := r.log(r.op.Input.Stream)
+		r.must(l.PublishWatermark(r.t.Context(), readyState(r.t, l), r.branded(r.op.Input.W)))
 		if set := r.op.Commands[0]; r.plain.do("GET", set[1]) != strconv.Quote(set[2]) {
 			r.t.Errorf("%s is %q, want %q", set[1], r.plain.do("GET", set[1]), set[2])
 		}
@@ -545,10 +545,9 @@ func (r *goldenRig) more(op string) bool {
 func cycleGolden(r *goldenRig) {
 	l := r.log(r.op.Input.Stream)
 	after, w := entryPos(r.op.Commands[0][2][1:]), r.branded(r.op.Commands[1][2])
-	run, err := l.ReadBatch(r.t.Context(), after, 100)
+	_, err := l.ReadBatch(r.t.Context(), after, 100)
 	r.must(err)
-	_, err = l.Publish(r.t.Context(), run, evtid.ID{}, w)
-	r.must(err)
+	r.must(l.PublishWatermark(r.t.Context(), readyState(r.t, l), w))
 	_, err = l.TrimThrough(r.t.Context(), w, w)
 	r.must(err)
 }

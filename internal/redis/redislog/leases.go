@@ -7,6 +7,9 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
+// RecoveryLease names the lease that a process holds while it recovers or deletes a stream.
+const RecoveryLease = "recovery"
+
 // AcquireLease acquires or extends the named lease for ttl, and reports whether owner now holds it.
 // It works at Redis's memory limit.
 //

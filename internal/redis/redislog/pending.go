@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gomodule/redigo/redis"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
@@ -208,10 +206,6 @@ func (g *Group) CountDelivery(ctx context.Context, member string, id evtid.ID) (
 // ClaimCursor is the position of a scan for idle pending entries. The zero value starts at the
 // oldest entry, and the scan wraps around at the end.
 type ClaimCursor struct {
-	// KeepTrimmed prevents Redis from dropping pending entries that another client has trimmed. Set
-	// it if the stream is archived, because the archiver then redelivers those entries or calls
-	// MarkGone.
-	KeepTrimmed   bool
 	live, catchUp string
 }
 
@@ -223,9 +217,6 @@ func (g *Group) ClaimIdle(ctx context.Context, member string, minIdle time.Durat
 	claim := func(key, from string) command {
 		if from == "" || from == "0-0" {
 			from = "0"
-		}
-		if cursor.KeepTrimmed && key == g.log.stream.Key() {
-			return eval(claimScript, g.log.memberKeys(g.name), g.name, member, millis(minIdle), from, count)
 		}
 		return command{"XAUTOCLAIM", key, g.name, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
 	}
@@ -271,17 +262,6 @@ func entriesOf(reply any, catchUp bool) (entries []PendingEntry, err error) {
 		entries = append(entries, PendingEntry{ID: id, Raw: raw, InCatchUp: catchUp})
 	}
 	return entries, err
-}
-
-// MarkGone marks the group's pending entries up to through as lost, so that its members report
-// them. Call it when another client has trimmed the entries and the archive lacks them. It does
-// nothing unless w is the published watermark.
-func (g *Group) MarkGone(ctx context.Context, through, w evtid.ID) (err error) {
-	cmd := eval(markGoneScript, append(g.log.memberKeys(g.name), g.log.stream.Archived()), g.name, positionOf(through), textOf(w))
-	for again := true; again && err == nil; {
-		again, err = query(ctx, g.log, "mark gone "+g.name, cmd, redis.Bool)
-	}
-	return err
 }
 
 // Renew resets the idle time of entries that a member is working on, so that no other member claims

@@ -47,9 +47,7 @@ func TestPage(t *testing.T) {
 		t.Fatalf("no stream: %v, %v, %v", none, watermark, err)
 	}
 	fill(t, l, 1, 9)
-	if _, err := l.Publish(t.Context(), Batch{}, evtid.ID{}, at(4)); err != nil {
-		t.Fatal(err)
-	}
+	publish(t, l, 4)
 	// What a foreign writer left before 2024 lies outside of every window.
 	other := l.client.Log(stream(t, "cm", "old"))
 	srv.Do("XADD", other.stream.Key(), "5-0", "k", "v")
@@ -104,7 +102,7 @@ func TestPageRejectsArguments(t *testing.T) {
 	_, l := realLog(t)
 	_, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 0)
 	_, errBefore := l.PageBefore(t.Context(), evtid.ID{}, evtid.Max, -1)
-	_, errPublish := l.Publish(t.Context(), Batch{}, at(1), at(1))
+	errPublish := l.PublishWatermark(t.Context(), State{Published: at(2)}, at(1))
 	for _, err := range []error{err, errBefore, errPublish} {
 		if Classify(err) != Caller {
 			t.Errorf("got %v", err)
@@ -252,9 +250,7 @@ func TestStreams(t *testing.T) {
 		}
 	}
 	fill(t, l.client.Log(l.client.Log(stream(t, "cm", "s00")).stream.Dead()), 1, 1)
-	if _, err := l.client.Log(stream(t, "cm", "s00")).Publish(t.Context(), Batch{}, evtid.ID{}, at(1)); err != nil {
-		t.Fatal(err)
-	}
+	publish(t, l.client.Log(stream(t, "cm", "s00")), 1)
 	srv.Do("SET", stream(t, "cm", "string").Key(), "x")
 	srv.Do("XADD", "emq:{cm}:stream:a:b", "*", "k", "v")
 	for queue, want := range map[string]int{"cm": 31, "c*": 30, "c?": 30, "c[m]": 30, "other": 0} {
@@ -350,7 +346,7 @@ func TestNoReverseRangeBeginsBelowTheStream(t *testing.T) {
 	_, err3 := l.find(ctx, rangeQuery{from: at(5).Entry()}, func(evtlog.Record) bool { return false })
 	_, err4 := l.Count(ctx, Span{After: at(5), To: at(20)}, 100, 1<<20)
 	_, err5 := l.TrimThrough(ctx, at(5), evtid.ID{})
-	_, err6 := l.Compare(ctx, at(5))
+	_, _, err6 := l.Diverge(ctx, readyState(t, l), at(5))
 	if err := errors.Join(err1, err2, err3, err4, err5, err6); err != nil {
 		t.Fatal(err)
 	}

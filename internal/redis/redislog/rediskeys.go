@@ -5,7 +5,8 @@ import "github.com/evtlog/evtlog/keyspace"
 // These functions name the Redis keys of evtlog's internal state. The names are part of the stored format and must not change.
 // Package keyspace names the keys that other Redis clients need.
 
-// EpochKey returns the key of the hash that holds the epoch and the [Settings] of an archived stream.
+// EpochKey returns the key of the hash that holds the epoch and the [Settings] of an archived stream,
+// and the number of entries that evtlog has removed from any stream.
 func EpochKey(s keyspace.StreamName) string { return s.Prefix() + "epoch" }
 
 // CommittedKey returns the key of the one-entry stream whose ID is the published watermark. Readers block on it.
@@ -16,12 +17,6 @@ func UndoKey(s keyspace.StreamName) string { return s.Prefix() + "undo" }
 
 // TrimMarkKey returns the key of the one-entry stream that records how far evtlog has trimmed.
 func TrimMarkKey(s keyspace.StreamName) string { return s.Prefix() + "trimmed" }
-
-// RewindMarkKey returns the key of the string that holds the watermark at the last detected loss of archived records.
-func RewindMarkKey(s keyspace.StreamName) string { return s.Prefix() + "rewound" }
-
-// CheckpointKey returns the key of the JSON string that holds the [Checkpoint].
-func CheckpointKey(s keyspace.StreamName) string { return s.Prefix() + "checkpoint" }
 
 // PositionsVersionKey returns the key of the hash that holds [GroupPositions.Version].
 func PositionsVersionKey(s keyspace.StreamName) string { return s.Prefix() + "stamp" }
@@ -55,12 +50,6 @@ func IdempotencyKey(s keyspace.StreamName, hash string) string { return s.Prefix
 
 // ProducerKey returns the key of the string that holds an idempotent producer's state, given its hash.
 func ProducerKey(s keyspace.StreamName, hash string) string { return s.Prefix() + "producer:" + hash }
-
-// IdempotencyRestoredKey returns the key of the hash that records restores of idempotency keys.
-func IdempotencyRestoredKey(s keyspace.StreamName) string { return s.Prefix() + "once:restored" }
-
-// IdempotencyArchivedKey returns the key of the stream that lists the archived appends with an idempotency key.
-func IdempotencyArchivedKey(s keyspace.StreamName) string { return s.Prefix() + "once:archived" }
 
 // FenceKey returns the key of the string that makes the atomic appends of a lost connection fail.
 func FenceKey(s keyspace.StreamName, token string) string { return s.Prefix() + "void:" + token }

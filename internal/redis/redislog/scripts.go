@@ -13,18 +13,13 @@ var scriptFiles embed.FS
 // Redis runs each script atomically. The comment at the top of each file describes its keys,
 // arguments and reply.
 var (
-	trimScript         = groupScript("trim")
-	rewindScript       = groupScript("rewind")
+	trimScript         = checkedScript("deliveries", "shared", "trim")
 	fillScript         = groupScript("fill")
 	pruneScript        = groupScript("prune")
-	claimScript        = groupScript("claim")
-	markGoneScript     = groupScript("mark_gone")
 	deleteGroupScript  = script("delays", "delete_group")
 	placeScript        = checkedScript("deliveries", "shared", "place")
 	checkScript        = checkedScript("deliveries", "shared", "check")
 	ackScript          = checkedScript("ack")
-	publishScript      = groupScript("publish")
-	checkpointScript   = groupScript("checkpoint")
 	peekScript         = script("deliveries", "peek")
 	redriveScript      = script("redrive")
 	failuresScript     = script("deliveries", "failures")

@@ -130,54 +130,34 @@ func groupIn(p *plain, key string) string {
 
 func TestTrimScript(t *testing.T) {
 	t.Parallel()
-	runScripts(t, trimScript, []string{"S", "S:trimmed", "S:archived", "S:checkpoint", "S:rewound"}, []scriptTest{
-		{"no stream", "", `3 4 S:late: "" "0" S:missed:`, `[0 0 ""]`, "S · g none"},
-		{"nothing is that old", "FILL 5 6; GROUP g 0", `3 4 S:late: "" "0" S:missed:`, `[0 0 ""]`, "S 5 6 · g at 0 · late at 0"},
-		{"the group has read it", "FILL 1 6; GROUP g 4", `3 4 S:late: "" "0" S:missed:`, `[0 3 "3"]`, "S 4 5 6 · g at 4 · late at 0"},
-		{"pending entries move, with their owner", "FILL 1 6; GROUP g 0; READ g m 5", `3 4 S:late: "" "0" S:missed:`, `[0 3 "3"]`,
+	runScripts(t, trimScript, []string{"S", "S:trimmed", "S:archived", "S:epoch"}, []scriptTest{
+		{"no stream", "", `3 4 S:late: "" "0" S:missed: ""`, `[0 0 ""]`, "S · g none"},
+		{"nothing is that old", "FILL 5 6; GROUP g 0", `3 4 S:late: "" "0" S:missed: ""`, `[0 0 ""]`, "S 5 6 · g at 0 · late at 0"},
+		{"the group has read it", "FILL 1 6; GROUP g 4", `3 4 S:late: "" "0" S:missed: ""`, `[0 3 "3"]`, "S 4 5 6 · g at 4 · late at 0"},
+		{"pending entries move, with their owner", "FILL 1 6; GROUP g 0; READ g m 5", `3 4 S:late: "" "0" S:missed: ""`, `[0 3 "3"]`,
 			"S 4 5 6 · g at 5 pending 4:m 5:m · late 1 2 3 at 3 pending 1:m 2:m 3:m"},
-		{"the group is overtaken", "FILL 1 6; GROUP g 0; READ g m 2", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`,
+		{"the group is overtaken", "FILL 1 6; GROUP g 0; READ g m 2", `4 5 S:late: "" "0" S:missed: ""`, `[0 4 "4"]`,
 			"S 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"overtaken before it read anything", "FILL 1 6; GROUP g 0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
-		{"overtaken again", "FILL 1 6; GROUP g " + laggingPosition, `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
-		{"only other programs use the group: it skips", "FILL 1 6; XGROUP CREATE S g 1-0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4" "g" "1" "0"]`, "S 5 6 · g at 4"},
-		{"it skips its pending entries too", "FILL 1 6; XGROUP CREATE S g 1-0; XREADGROUP GROUP g m COUNT 4 STREAMS S >", `4 5 S:late: "" "0" S:missed:`,
+		{"overtaken before it read anything", "FILL 1 6; GROUP g 0", `4 5 S:late: "" "0" S:missed: ""`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
+		{"overtaken again", "FILL 1 6; GROUP g " + laggingPosition, `4 5 S:late: "" "0" S:missed: ""`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
+		{"only other programs use the group: it skips", "FILL 1 6; XGROUP CREATE S g 1-0", `4 5 S:late: "" "0" S:missed: ""`, `[0 4 "4" "g" "1" "0"]`, "S 5 6 · g at 4"},
+		{"it skips its pending entries too", "FILL 1 6; XGROUP CREATE S g 1-0; XREADGROUP GROUP g m COUNT 4 STREAMS S >", `4 5 S:late: "" "0" S:missed: ""`,
 			`[0 4 "4" "g" "1-4194303" "3"]`, "S 5 6 · g at 5 pending 5:m"},
-		{"another watermark", "FILL 1 6; GROUP g 0; SET S:archived x", `4 5 S:late: "" "0" S:missed:`, `[-1 0 "x"]`, "S 1 2 3 4 5 6 · g at 0 · late at 0"},
-		{"the stream began again at lower ids", "FILL 1 6; GROUP g 3; XADD S:late:g 9-0 x y; XDEL S:late:g 9-0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`,
+		{"another watermark", "FILL 1 6; GROUP g 0; SET S:archived x", `4 5 S:late: "" "0" S:missed: ""`, `[-1 0 "x"]`, "S 1 2 3 4 5 6 · g at 0 · late at 0"},
+		{"the stream began again at lower ids", "FILL 1 6; GROUP g 3; XADD S:late:g 9-0 x y; XDEL S:late:g 9-0", `4 5 S:late: "" "0" S:missed: ""`, `[0 4 "4"]`,
 			"S 5 6 · g at end · late at 3"},
 	})
 }
 
-func TestRewindScript(t *testing.T) {
+func TestRemovalsScript(t *testing.T) {
 	t.Parallel()
-	keys := []string{"S", "S:trimmed", "S:archived", "S:rewound", "S:once:restored"}
-	runScripts(t, rewindScript, keys, []scriptTest{
-		{"the group was given what is in doubt", "FILL 1 6; GROUP g 0; READ g m 6; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
-			"S 1 2 3 4 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"it was not given it yet", "FILL 1 6; GROUP g 1; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at end · late at 1"},
-		{"redis lacks 3 to 5, and the group went past them", "FILL 1 2; FILL 6 6; GROUP g 0; READ g m 9; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
-			"S 1 2 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"what it got from its late stream stays read", "FILL 6 6; GROUP g 0; XADD S:late:g 4-0 x y; XDEL S:late:g 4-0; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
-			"S 6 · g at end · late at 4"},
-		{"it is late anyhow", "FILL 6 6; GROUP g " + laggingPosition + "; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 6 · g at end · late at 0"},
-		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late: S:missed:`, `[3]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
-		{"no watermark: all was forgotten", "FILL 7 7; GROUP g 7", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 7 · g at end · late at 0"},
-		{"other programs' group skips the hole", "FILL 6 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0 "g"]`, "S 6 · g at 0"},
-		{"other programs' group, and nothing is missing", "FILL 1 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at 0"},
-	})
-}
-
-func TestPublishScript(t *testing.T) {
-	t.Parallel()
-	runScripts(t, publishScript, []string{"S", "S:trimmed", "S:archived", "S:rewound", "S:once:restored", "S:once:archived"}, []scriptTest{
-		{"the first", "FILL 1 5", `"" 0-0 W5 "" 5-0 ""`, "1", "S 1 2 3 4 5 · g none"},
-		{"the next", "FILL 1 5; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "1", "S 1 2 3 4 5 · g none"},
-		{"the stream was deleted and written again", "FILL 5 6; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "1", "S 5 6 · g none"},
-		{"another keeper was faster", "SET S:archived W4", `W3 3-0 W5 "" 5-0 ""`, "0", "S · g none"},
-		{"redis forgot it", "", `W3 3-0 W5 "" 5-0 ""`, "0", "S · g none"},
-		{"another server", "SET S:archived W3", `W3 3-0 W5 0123456789 5-0 ""`, "0", "S · g none"},
-		{"no INFO, and the newest record is gone", "FILL 1 4; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "0", "S 1 2 3 4 · g none"},
+	const trim, call = "; XTRIM S MAXLEN 2", `"" 3 S:late: ""`
+	runScripts(t, removalsScript, []string{"S", "S:trimmed", "S:archived", "S:epoch"}, []scriptTest{
+		{"evtlog's own trim", "FILL 1 6; GROUP g 4; HSET S:epoch removed 4" + trim, call, `[0 0 "0" "0"]`, "S 5 6 · g at 4 · late at 0"},
+		{"a group that has passed stays", "FILL 1 6; GROUP g 5" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at 5 · late at 0"},
+		{"a group that is behind lags", "FILL 1 6; GROUP g 0; READ g m 1" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at end · late 1 at 1 pending 1:m"},
+		{"only unarchived records were unread", "FILL 1 6; GROUP g 3" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at 3 · late at 0"},
+		{"a deletion in the middle", "FILL 1 3; GROUP g 1; XDEL S 2-0", call, `[0 1 "0" "2"]`, "S 1 3 · g at end · late at 1"},
 	})
 }
 

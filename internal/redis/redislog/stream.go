@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"context"
+	"slices"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -19,8 +20,6 @@ type StreamInfo struct {
 	// empty. Last is the last-generated-id, which stays when its entry is trimmed. A
 	// position that no record ID can have is rounded down.
 	First, Newest, Last evtid.ID
-	// Deleted is the newest ID that XDEL, XDELEX or XACKDEL has removed. Trims do not count.
-	Deleted evtid.ID
 	// Groups is the number of consumer groups.
 	Groups int64
 	// EntriesAdded counts all entries that were ever added, also removed ones.
@@ -89,12 +88,6 @@ func countersOf(reply any) (info StreamInfo, err error) {
 	stream := flatMap(reply)
 	info = StreamInfo{Exists: true, Length: intOr(stream["length"], 0), EntriesAdded: intOr(stream["entries-added"], 0)}
 	info.Last, err = topOf(reply)
-	if err != nil {
-		return info, err
-	}
-	if deleted, _ := redis.String(stream["max-deleted-entry-id"], nil); deleted != "" {
-		info.Deleted, err = idAtOrBelow(deleted)
-	}
 	return info, err
 }
 
@@ -104,9 +97,9 @@ func (l *Log) Create(ctx context.Context) error {
 }
 
 // Delete removes the stream with its groups and all keys that belong to it: the
-// published watermark, the trim mark, the catch-up streams, the leases. Do not use
-// it to trim: records that are not archived are lost. Stop the stream's writers
-// and consumers first, because they create the keys again.
+// published watermark, the trim mark, the catch-up streams, and all leases except
+// [RecoveryLease]. Do not use it to trim: records that are not archived are lost. Stop
+// the stream's writers and consumers first, because they create the keys again.
 func (l *Log) Delete(ctx context.Context) error {
 	if l.stream.Adopted() { // UNLINK would also remove another program's key that is no stream
 		if err := l.exec(ctx, "XLEN", command{"XLEN", l.stream.Key()}, nil); err != nil {
@@ -121,6 +114,7 @@ func (l *Log) Delete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	keys = slices.DeleteFunc(keys, func(key string) bool { return key == LeaseKey(l.stream, RecoveryLease) })
 	if err := l.exec(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
 		return err
 	}
@@ -147,7 +141,7 @@ func (g *Group) Delete(ctx context.Context) error {
 // stream nor any trace of earlier records.
 func (l *Log) Empty(ctx context.Context) (stream, dead bool, err error) {
 	exists := func(s keyspace.StreamName) command {
-		return command{"EXISTS", s.Key(), s.Archived(), TrimMarkKey(s), RewindMarkKey(s), CheckpointKey(s)}
+		return command{"EXISTS", s.Key(), s.Archived(), TrimMarkKey(s), EpochKey(s)}
 	}
 	err = l.with(ctx, "EXISTS", func(s *session) error {
 		replies, err := s.pipelineAll(exists(l.stream), exists(l.stream.Dead()))

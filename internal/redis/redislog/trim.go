@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -70,7 +71,7 @@ func (l *Log) missedPrefix() string {
 }
 
 // WatermarkError is returned when the published watermark differs from the watermark that the
-// caller expected. Nothing was changed. A caller with the archive should call [Log.Compare] and
+// caller expected. Nothing was changed. A caller with the archive should read it again and
 // retry. A caller without the archive must not trim, because another process archives the stream.
 type WatermarkError struct {
 	Stream evtlog.StreamName
@@ -81,9 +82,15 @@ type WatermarkError struct {
 // Error implements error.
 func (e *WatermarkError) Error() string {
 	if e.Expected == "" {
-		return fmt.Sprintf("another process has archived %s through %s, so trimming requires the archive; configure the archive in this process, or delete the Redis key %s if the archive no longer exists", e.Stream, e.Published, e.Stream.Archived())
+		return fmt.Sprintf("another process has archived %s through %s, so trimming requires the archive; configure the archive in this process, or delete the Redis keys %s and %s if the archive no longer exists", e.Stream, e.Published, e.Stream.Archived(), EpochKey(e.Stream))
 	}
 	return fmt.Sprintf("%s was archived through %s, but the watermark in Redis is %q: another process is archiving the stream, or Redis restarted with older data; run evtlog doctor, and try again", e.Stream, e.Expected, e.Published)
+}
+
+// IsOutdated reports whether a call changed nothing because the caller's epoch or watermark is out of
+// date. A caller with the archive can retry once the stream is recovered.
+func IsOutdated(err error) bool {
+	return errors.Is(err, evtlog.ErrRecovering) || errors.As(err, new(*WatermarkError))
 }
 
 // TrimThrough removes all entries at or below through. It works at Redis's memory limit.
@@ -94,7 +101,8 @@ func (e *WatermarkError) Error() string {
 // [HeldError]).
 //
 // archived is the archive's watermark, which must be at or above through, or the zero ID without an
-// archive. If it is not the published watermark, the error is a [*WatermarkError].
+// archive. If it is not the published watermark, the error is a [*WatermarkError]. If the stream
+// needs recovery, the error is [evtlog.ErrRecovering].
 func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
 	return l.trimThrough(ctx, through, archived, l.stream.Adopted())
 }
@@ -151,11 +159,12 @@ func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitF
 
 // runTrim calls trim.lua until it has finished. Unless only is empty, the script deletes just those entries.
 func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGroups bool, only []evtid.ID) (result TrimResult, err error) {
-	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), CheckpointKey(l.stream), RewindMarkKey(l.stream)}
-	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, l.missedPrefix())
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived()}
+	args := []any{through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, l.missedPrefix()}
 	for _, id := range only {
-		cmd = append(cmd, id.Entry())
+		args = append(args, id.Entry())
 	}
+	cmd := l.evalReady(trimScript, keys, args...)
 	for again := true; again; {
 		err := l.exec(ctx, "trim", cmd, func(reply any) (err error) {
 			again, err = result.add(l.stream, textOf(archived), reply)

@@ -8,25 +8,22 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// publish archives and publishes everything through a record, as a keeper does.
-func publish(t *testing.T, l *Log, prev evtid.ID, through int) {
+// publish makes the stream ready, and publishes a record's ID as the watermark.
+func publish(t *testing.T, l *Log, through int) {
 	t.Helper()
-	run, err := l.ReadBatch(t.Context(), prev, 1000)
-	if err != nil {
+	if err := l.PublishWatermark(t.Context(), readyState(t, l), at(through)); err != nil {
 		t.Fatal(err)
-	}
-	if ok, err := l.Publish(t.Context(), run, prev, at(through)); err != nil || !ok {
-		t.Fatalf("publish %d: %v, %v", through, ok, err)
 	}
 }
 
 // Redis comes back without 4 to 6, which are archived. What was read from it before is not
-// published, and the loss is found although the writer of 6, which got no reply, sent its
+// published, and nothing is trimmed, although the writer of 6, which got no reply, sent its
 // record again.
 func TestServerComesBackWithOlderData(t *testing.T) {
 	t.Parallel()
@@ -36,50 +33,22 @@ func TestServerComesBackWithOlderData(t *testing.T) {
 	if _, err := readerOf(t, l, "g", "m").ReadNew(10, 0); err != nil {
 		t.Fatal(err)
 	}
-	publish(t, l, evtid.ID{}, 3)
+	publish(t, l, 3)
 	srv.Do("SAVE")
 	fill(t, l, 4, 6)
 	run, err := l.ReadBatch(t.Context(), at(3), 10)
-	if err != nil || run.server == "" {
+	if err != nil || !run.State.Ready() {
 		t.Fatal(run, err)
 	}
 	srv.Kill()
 	srv.Restart()
 	wait.For(t, "it is back", func() bool { _, err := l.PublishedWatermark(t.Context()); return err == nil })
 	fill(t, l, 6, 6)
-	if ok, err := l.Publish(t.Context(), run, at(3), at(6)); err != nil || ok {
-		t.Fatalf("published what the server does not have: %v", err)
+	if err := l.PublishWatermark(t.Context(), run.State, at(6)); !errors.Is(err, evtlog.ErrRecovering) {
+		t.Errorf("published what the server does not have: %v", err)
 	}
-	r, err := l.Compare(t.Context(), at(6))
-	if err != nil || r.Published != at(3) || r.Span != (Span{After: at(3), To: at(6)}) {
-		t.Fatalf("%+v, %v", r, err)
-	}
-	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(3) || catchUp.Trimmed != at(6) {
-		t.Fatalf("%+v", catchUp)
-	}
-	if r, err := l.Compare(t.Context(), at(6)); err != nil || !r.Empty() || r.Published != at(6) {
-		t.Fatalf("again: %+v, %v", r, err)
-	}
-}
-
-// After a FLUSHALL a member creates its group again where it was. The group may read on
-// before the loss is found; then it is given what the archive has behind that place.
-func TestFlushAll(t *testing.T) {
-	t.Parallel()
-	srv, l := realLog(t)
-	fill(t, l, 1, 6)
-	publish(t, l, evtid.ID{}, 6)
-	srv.Do("FLUSHALL")
-	fill(t, l, 7, 7)
-	createGroup(t, l, "g", AfterID(at(2), evtid.ID{}))
-	if entries, err := readerOf(t, l, "g", "m").ReadNew(10, 0); err != nil || len(entries) != 1 {
-		t.Fatalf("%v, %v", entries, err)
-	}
-	if r, err := l.Compare(t.Context(), at(6)); err != nil || !r.Published.IsZero() {
-		t.Fatal(r, err)
-	}
-	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(2) || catchUp.Trimmed != at(6) {
-		t.Fatalf("%+v", catchUp)
+	if _, err := l.TrimThrough(t.Context(), at(3), at(3)); !errors.Is(err, evtlog.ErrRecovering) {
+		t.Errorf("trimmed before a recovery: %v", err)
 	}
 }
 
@@ -88,7 +57,7 @@ func TestTrimNeedsTheWatermark(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 9)
-	publish(t, l, evtid.ID{}, 5)
+	publish(t, l, 5)
 	var moved *WatermarkError
 	if _, err := l.TrimThrough(t.Context(), at(3), evtid.ID{}); !errors.As(err, &moved) || moved.Published != at(5).String() {
 		t.Fatal(err)
@@ -107,10 +76,10 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 	srv := redistest.Start(t)
 	l := openAt(t, Config{URL: srv.URL()}).Log("orders")
 	srv.Do("XADD", "orders", "1-0", "n", "1")
-	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), CheckpointKey(l.stream), RewindMarkKey(l.stream)}
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived()}
 	for _, step := range [][2]string{{"XGROUP CREATE orders g 0", ":1"}, {"XREADGROUP GROUP g w STREAMS orders >", ":1"}, {"XACK orders g 1-0", ":0"}} {
 		srv.Do(strings.Fields(step[0])...)
-		err := l.exec(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
+		err := l.exec(t.Context(), "trim", l.evalReady(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
 		if n := srv.Do("XLEN", "orders"); err != nil || n != step[1] {
 			t.Errorf("after %s the length is %s: %v", step[0], n, err)
 		}
@@ -122,7 +91,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 // after the append-only file was replayed.
 func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 	t.Parallel()
-	trim := "5 S S:trimmed S:archived S:checkpoint S:rewound 99-0 99-1 S:late: "
+	trim := "4 S S:trimmed S:archived S:epoch 99-0 99-1 S:late:  "
 	for name, c := range map[string]struct {
 		setup            string
 		script           *redis.Script

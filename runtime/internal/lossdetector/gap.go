@@ -51,10 +51,10 @@ func (n neighbourhood) gapAround(id, newest evtid.ID, reported []idRange) (g idR
 }
 
 // wasTrimmed reports whether a trim by evtlog explains why a record is missing from Redis. trimmed
-// is the newest ID that may have been trimmed, and rewindMark is the watermark at the time when
+// is the newest ID that may have been trimmed, and rolledBack is the watermark at the time when
 // Redis last lost archived records.
-func wasTrimmed(id, trimmed, rewindMark evtid.ID) bool {
-	return !trimmed.Less(id) && rewindMark.Less(id)
+func wasTrimmed(id, trimmed, rolledBack evtid.ID) bool {
+	return !trimmed.Less(id) && rolledBack.Less(id)
 }
 
 // counterWasReset reports whether the stream's entries-added counter, which went from before to

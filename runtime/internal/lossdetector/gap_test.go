@@ -54,30 +54,3 @@ func TestGapAround(t *testing.T) {
 		})
 	}
 }
-
-// A stream keeps an hour, and gets a hundred flushes a second.
-func TestSampleIsBoundedAndCoversTheOldestRecords(t *testing.T) {
-	t.Parallel()
-	const hour = 3_600_000
-	idAt := func(ms int64) evtid.ID {
-		id, err := evtid.Make(evtid.EpochMillis+hour+ms, 1, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return id
-	}
-	var s sample
-	for now := int64(10_000); now <= 2*hour; now += 10_000 {
-		var ids []evtid.ID
-		for ms := now - 9_990; ms <= now; ms += 10 {
-			ids = append(ids, idAt(ms))
-		}
-		s = s.with(ids, idRange{idAt(now - hour), idAt(now)})
-		if len(s) > maxSample {
-			t.Fatalf("it has %d records", len(s))
-		}
-		if _, ok := s.first(idRange{idAt(now - hour), idAt(now - hour + 4_000)}); !ok && now > hour {
-			t.Fatalf("at %d ms it has no record of the oldest four seconds", now)
-		}
-	}
-}

@@ -9,10 +9,12 @@
 // Detection is best effort. A loss can go unnoticed if it affects only records that other processes
 // appended since the previous check. A process without the archive may also report records that
 // were in fact archived or trimmed since the previous check.
+//
+// A Detector only reports. It ignores streams with Commit durability, where nobody has seen the
+// records that Redis can lose.
 package lossdetector
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,8 +38,8 @@ type Stream interface {
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 	// PublishedWatermark returns the ID of the newest archived record, as stored in Redis.
 	PublishedWatermark(ctx context.Context) (evtid.ID, error)
-	// Rewound returns the watermark at the time when Redis last lost archived records.
-	Rewound(ctx context.Context) (evtid.ID, error)
+	// EpochInfo returns the traces that recoveries and trims have left in Redis.
+	EpochInfo(ctx context.Context) (redislog.EpochInfo, error)
 	// Trimmed returns the newest ID that evtlog may have trimmed.
 	Trimmed(ctx context.Context) (evtid.ID, error)
 	// Info returns the newest record, and the number of all records that were ever appended.
@@ -50,7 +52,7 @@ type Stream interface {
 }
 
 const (
-	// maxCommitted limits committedIDs and archiveGaps, which keep growing while checks fail.
+	// maxCommitted limits committedIDs, which keeps growing while checks fail.
 	maxCommitted = 200_000
 	// maxReported is the number of losses that a Detector remembers to avoid duplicate reports.
 	maxReported = 100
@@ -63,8 +65,8 @@ const (
 // flight may still receive an ID in the range.
 var errPostponed = errors.New("the report is left to the next check")
 
-// Detector detects lost records in one stream. [Detector.Committed] and [Detector.Archived] are safe
-// for concurrent use. The other methods must be called from one goroutine.
+// Detector detects lost records in one stream. [Detector.Committed] is safe for concurrent use.
+// The other methods must be called from one goroutine.
 type Detector struct {
 	name     evtlog.StreamName
 	stream   Stream
@@ -77,15 +79,12 @@ type Detector struct {
 	postponed bool
 	// reported contains the most recently reported losses.
 	reported []idRange
-	// sample contains IDs that earlier checks knew to be in Redis.
-	sample sample
+	// hasCommit is true if the stream had Commit durability when Redis last stored its settings.
+	hasCommit bool
 
-	mu sync.Mutex // protects the fields below
+	mu sync.Mutex // protects committedIDs
 	// committedIDs contains the IDs passed to Committed that no check has covered yet.
 	committedIDs []evtid.ID
-	// archiveGaps contains, for each recently archived batch, the range between the previous
-	// watermark and the batch's first record. The archiver found no record in these ranges.
-	archiveGaps []idRange
 }
 
 // streamState is what one check observed in Redis, for comparison by the next check. A record is at
@@ -113,10 +112,21 @@ type streamState struct {
 	// which is read earlier.
 	countedThrough evtid.ID
 
-	// rewindMark is the result of Stream.Rewound. A change shows that Redis has lost data.
-	rewindMark evtid.ID
+	// unexplained counts the entries that other Redis clients have removed. It is not updated for an
+	// archived stream, whose archiver reports those removals.
+	unexplained int64
+
+	// epoch and rolledBack are those of redislog.EpochInfo.
+	epoch      string
+	rolledBack evtid.ID
 	// restarts is the result of Stream.Restarts.
 	restarts int64
+}
+
+// mayHaveLostData reports whether Redis has restarted or needed a recovery since prev. The first epoch
+// of a new stream does not count.
+func (s streamState) mayHaveLostData(prev streamState) bool {
+	return s.restarts != prev.restarts || s.rolledBack != prev.rolledBack || prev.epoch != "" && s.epoch != prev.epoch
 }
 
 // New returns the Detector of a stream. arch is nil in a process without the archive.
@@ -139,28 +149,6 @@ func (d *Detector) Committed(id evtid.ID) {
 	d.committedIDs = append(d.committedIDs, id)
 }
 
-// Archived records that a batch beginning with first was archived directly after the ID after. Any
-// known record between the two IDs is lost, even if evtlog has since trimmed past it. Archived does
-// not block.
-func (d *Detector) Archived(after, first evtid.ID) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.archiveGaps) < maxCommitted {
-		d.archiveGaps = append(d.archiveGaps, idRange{after, first.Prev()})
-	}
-}
-
-// archiverSkippedAny reports whether the archiver has skipped any of the known IDs, which must be
-// sorted.
-func (d *Detector) archiverSkippedAny(known []evtid.ID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.ContainsFunc(d.archiveGaps, func(g idRange) bool {
-		i, _ := slices.BinarySearchFunc(known, g.after.Next(), evtid.ID.Compare)
-		return i < len(known) && g.contains(known[i])
-	})
-}
-
 // Postponed reports whether a suspected loss awaits confirmation by the next [Detector.Check].
 func (d *Detector) Postponed() bool { return d.postponed }
 
@@ -174,120 +162,105 @@ func (d *Detector) Check(ctx context.Context) error {
 }
 
 func (d *Detector) check(ctx context.Context) error {
-	// Read the newest ID first. A record appended after this read stays in committedIDs for the
-	// next check.
-	info, err := d.stream.Info(ctx)
+	epoch, err := d.stream.EpochInfo(ctx)
 	if err != nil {
 		return err
 	}
-	restarts := d.stream.Restarts()
-	known := d.knownIDs()
-	safeThrough, oldestAtRisk, rewindMark, err := d.readMarks(ctx)
-	if err != nil {
-		return err
+	if epoch.HasSettings {
+		d.hasCommit = epoch.Commit
 	}
-	releasedThrough, err := d.readReleasedThrough(ctx, safeThrough)
-	if err != nil {
-		return err
-	}
-	serverChanged := restarts != d.prev.restarts
-	mayHaveRewound := rewindMark != d.prev.rewindMark || d.rewindMayBeHidden()
-	appended := idRange{d.prev.countedThrough, info.Last}
-	lossSuspected := serverChanged || mayHaveRewound || counterWasReset(d.prev.entriesAdded, info.EntriesAdded, appended, known)
-	if !lossSuspected {
-		lossSuspected, err = d.anyMissing(ctx, known)
-		if err != nil {
-			return err
-		}
-	}
-	lossSuspected = lossSuspected || d.archiverSkippedAny(known) // must follow anyMissing, which ignores records below a concurrent trim
-	if lossSuspected && len(known) > 0 {
-		if _, err := d.reportLost(ctx, known, known[len(known)-1]); err != nil {
-			return err
-		}
-	}
-	if err := d.checkOldest(ctx, safeThrough, oldestAtRisk); err != nil {
-		return err
-	}
-	d.sample = d.sample.with(slices.DeleteFunc(known, d.isReported), idRange{safeThrough, info.Newest})
-	d.prev = streamState{
-		releasedThrough: releasedThrough,
-		safeThrough:     safeThrough,
-		oldestAtRisk:    oldestAtRisk,
-		newestRecord:    info.Newest,
-		entriesAdded:    info.EntriesAdded,
-		countedThrough:  info.Last,
-		rewindMark:      rewindMark,
-		restarts:        restarts,
-	}
-	d.postponed = false
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.committedIDs = slices.DeleteFunc(d.committedIDs, func(id evtid.ID) bool { return !info.Newest.Less(id) })
-	d.archiveGaps = slices.DeleteFunc(d.archiveGaps, func(g idRange) bool { return !info.Newest.Less(g.to) })
-	return nil
-}
-
-// rewindMayBeHidden reports whether a new loss could leave rewindMark unchanged, because nothing
-// was archived between the last rewind and the previous check. A process without the archive could
-// mistake such a loss for a trim.
-func (d *Detector) rewindMayBeHidden() bool {
-	return d.archive == nil && !d.prev.rewindMark.IsZero() && !d.prev.rewindMark.Less(d.prev.safeThrough)
-}
-
-// readMarks reads the current values of the streamState fields with the same names.
-func (d *Detector) readMarks(ctx context.Context) (safeThrough, oldestAtRisk, rewindMark evtid.ID, err error) {
-	safeThrough, err = d.stream.PublishedWatermark(ctx)
-	if err != nil {
-		return safeThrough, oldestAtRisk, rewindMark, err
-	}
-	if safeThrough.IsZero() {
-		safeThrough, err = d.stream.Trimmed(ctx)
-		if err != nil {
-			return safeThrough, oldestAtRisk, rewindMark, err
-		}
-	}
-	page, _, err := d.stream.Page(ctx, safeThrough, evtid.Max, 1)
-	if err != nil {
-		return safeThrough, oldestAtRisk, rewindMark, err
-	}
-	if len(page) > 0 {
-		oldestAtRisk = page[0].ID
-	}
-	rewindMark, err = d.stream.Rewound(ctx)
-	return safeThrough, oldestAtRisk, rewindMark, err
-}
-
-// checkOldest reports records that another client has trimmed. The arguments are the values that
-// the current check has read.
-func (d *Detector) checkOldest(ctx context.Context, safeThrough, oldestAtRisk evtid.ID) error {
-	if !d.prev.oldestAtRisk.IsZero() && d.prev.oldestAtRisk != oldestAtRisk {
-		if err := d.reportIfMissing(ctx, d.prev.oldestAtRisk, safeThrough); err != nil {
-			return err
-		}
-	}
-	// The previous oldestAtRisk may have been archived before the foreign trim, so check the sample
-	// too.
-	if id, ok := d.sample.first(idRange{safeThrough, cmp.Or(oldestAtRisk, evtid.Max).Prev()}); ok {
-		return d.reportIfMissing(ctx, id, safeThrough)
-	}
-	return nil
-}
-
-// reportIfMissing reports losses if id has left Redis without a trim by evtlog. That record may be
-// archived while newer records are lost, so the sampled IDs up to safeThrough are checked as well,
-// before they are dropped from the sample.
-func (d *Detector) reportIfMissing(ctx context.Context, id, safeThrough evtid.ID) error {
-	ids := []evtid.ID{id}
-	lost, err := d.anyMissing(ctx, ids)
-	if err != nil {
-		return err
-	}
-	if !lost {
+	if d.hasCommit {
+		d.finishCheck(streamState{restarts: d.stream.Restarts()})
 		return nil
 	}
-	ids = append(ids, d.sample.within(idRange{id, safeThrough})...)
-	_, err = d.reportLost(ctx, ids, evtid.Later(d.prev.newestRecord, id))
+	now, err := d.readCounters(ctx, epoch)
+	if err != nil {
+		return err
+	}
+	known := d.knownIDs() // a record that is appended from here on is left to the next check
+	if err := d.readMarks(ctx, &now); err != nil {
+		return err
+	}
+	othersRemoved := now.unexplained != d.prev.unexplained && !d.prev.countedThrough.IsZero()
+	appended := idRange{d.prev.countedThrough, now.countedThrough}
+	suspect := othersRemoved || now.mayHaveLostData(d.prev) || counterWasReset(d.prev.entriesAdded, now.entriesAdded, appended, known)
+	if err := d.checkRecords(ctx, known, suspect); err != nil {
+		return err
+	}
+	if oldest := d.prev.oldestAtRisk; !oldest.IsZero() && oldest != now.oldestAtRisk {
+		if err := d.checkRecords(ctx, []evtid.ID{oldest}, othersRemoved); err != nil {
+			return err
+		}
+	}
+	d.finishCheck(now)
+	return nil
+}
+
+// finishCheck stores the state for the next check, and forgets the appends that it covers.
+func (d *Detector) finishCheck(now streamState) {
+	d.prev, d.postponed = now, false
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.committedIDs = slices.DeleteFunc(d.committedIDs, func(id evtid.ID) bool { return !now.newestRecord.Less(id) })
+}
+
+// readCounters returns the current state without the fields of readMarks. before must have been read
+// before the call.
+func (d *Detector) readCounters(ctx context.Context, before redislog.EpochInfo) (streamState, error) {
+	info, err := d.stream.Info(ctx)
+	if err != nil {
+		return streamState{}, err
+	}
+	after, err := d.stream.EpochInfo(ctx)
+	if err != nil {
+		return streamState{}, err
+	}
+	now := streamState{
+		newestRecord: info.Newest, entriesAdded: info.EntriesAdded, countedThrough: info.Last, unexplained: d.prev.unexplained,
+		epoch: after.Epoch, rolledBack: after.RolledBack, restarts: d.stream.Restarts(),
+	}
+	if after.Epoch == "" && after == before { // the counts are not comparable if evtlog trimmed in between
+		now.unexplained = info.EntriesAdded - info.Length - after.Removed
+	}
+	return now, nil
+}
+
+// readMarks sets safeThrough, oldestAtRisk and releasedThrough.
+func (d *Detector) readMarks(ctx context.Context, now *streamState) (err error) {
+	now.safeThrough, err = d.stream.PublishedWatermark(ctx)
+	if err != nil {
+		return err
+	}
+	if now.safeThrough.IsZero() {
+		now.safeThrough, err = d.stream.Trimmed(ctx)
+		if err != nil {
+			return err
+		}
+	}
+	page, _, err := d.stream.Page(ctx, now.safeThrough, evtid.Max, 1)
+	if err != nil {
+		return err
+	}
+	if len(page) > 0 {
+		now.oldestAtRisk = page[0].ID
+	}
+	now.releasedThrough, err = d.readReleasedThrough(ctx, now.safeThrough)
+	return err
+}
+
+// checkRecords reports the lost records among the sorted ids. Unless the caller already suspects a
+// loss, it begins with a cheaper check, which assumes that evtlog's trims hide no loss.
+func (d *Detector) checkRecords(ctx context.Context, ids []evtid.ID, suspect bool) (err error) {
+	if !suspect {
+		suspect, err = d.anyMissing(ctx, ids)
+		if err != nil {
+			return err
+		}
+	}
+	if !suspect || len(ids) == 0 {
+		return nil
+	}
+	_, err = d.reportLost(ctx, ids, evtid.Later(d.prev.newestRecord, ids[len(ids)-1]))
 	return err
 }
 
@@ -327,11 +300,11 @@ func (d *Detector) anyMissing(ctx context.Context, known []evtid.ID) (bool, erro
 		if err != nil {
 			return false, err
 		}
-		rewindMark, err := d.stream.Rewound(ctx)
+		epoch, err := d.stream.EpochInfo(ctx)
 		if err != nil {
 			return true, err
 		}
-		if !wasTrimmed(id, trimmed, rewindMark) {
+		if !wasTrimmed(id, trimmed, epoch.RolledBack) {
 			return true, nil
 		}
 		skipThrough = trimmed
@@ -372,7 +345,6 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 		}
 		lost = true
 		d.report(g)
-		d.reportOtherParts(near, id, newest)
 	}
 	return lost, nil
 }
@@ -381,19 +353,7 @@ func (d *Detector) isReported(id evtid.ID) bool {
 	return slices.ContainsFunc(d.reported, func(g idRange) bool { return g.contains(id) })
 }
 
-// reportOtherParts handles a gap around id that earlier reports have split into several parts. It
-// reports each remaining part that contains a sampled ID.
-func (d *Detector) reportOtherParts(near neighbourhood, id, newest evtid.ID) {
-	whole, _ := near.gapAround(id, newest, nil)
-	for id, ok := d.sample.first(whole); ok; id, ok = d.sample.first(whole) {
-		part, _ := near.gapAround(id, newest, d.reported)
-		d.report(part)
-		whole.after = id
-	}
-}
-
 func (d *Detector) report(g idRange) {
-	d.sample = slices.DeleteFunc(d.sample, g.contains)
 	if g.after == d.prev.safeThrough { // trimmed records that were still pending may also be lost
 		g.after = d.prev.releasedThrough
 	}
@@ -527,43 +487,4 @@ func (d *Detector) readReleasedThrough(ctx context.Context, safeThrough evtid.ID
 		}
 	}
 	return safeThrough, err
-}
-
-// maxSample is the size above which a sample is thinned out evenly over time.
-const maxSample = 4096
-
-// sample is a sorted list of IDs that earlier checks knew, and that have not been archived, trimmed
-// or reported since. It provides evidence of losses between the oldest and the newest record at
-// risk.
-type sample []evtid.ID
-
-// with returns the sample with ids added, restricted to the range keep.
-func (s sample) with(ids []evtid.ID, keep idRange) sample {
-	s = slices.DeleteFunc(append(s, ids...), func(id evtid.ID) bool { return !keep.contains(id) })
-	slices.SortFunc(s, evtid.ID.Compare)
-	s = slices.Compact(s)
-	if len(s) <= maxSample {
-		return s
-	}
-	step := (s[len(s)-1].UnixMilli()-s[0].UnixMilli())/(maxSample/2) + 1
-	thinned := sample{s[0]}
-	for _, id := range s {
-		if id.UnixMilli()-thinned[len(thinned)-1].UnixMilli() >= step {
-			thinned = append(thinned, id)
-		}
-	}
-	return thinned
-}
-
-// within returns the records in g.
-func (s sample) within(g idRange) []evtid.ID {
-	return slices.DeleteFunc(slices.Clone(s), func(id evtid.ID) bool { return !g.contains(id) })
-}
-
-// first returns the oldest record in g.
-func (s sample) first(g idRange) (id evtid.ID, ok bool) {
-	if i := slices.IndexFunc(s, g.contains); i >= 0 {
-		return s[i], true
-	}
-	return id, false
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
@@ -93,12 +94,29 @@ func (w *fixture) archived(from, to int) {
 	}
 }
 
-// publish advances the published watermark from record prev (-1 for none) to record to.
+// publish advances the published watermark from record prev (-1 for none) to record to. Like an
+// archiver, it first recovers the stream if necessary.
 func (w *fixture) publish(prev, to int) {
 	w.t.Helper()
-	if ok, err := w.log.Publish(w.t.Context(), redislog.Batch{}, w.idOr0(prev), w.records[to].ID); err != nil || !ok {
-		w.t.Fatal(ok, err)
+	if err := w.log.PublishWatermark(w.t.Context(), w.recover(prev), w.records[to].ID); err != nil {
+		w.t.Fatal(err)
 	}
+}
+
+// recover makes the stream agree with an archive that ends at the given record.
+func (w *fixture) recover(watermark int) redislog.State {
+	w.t.Helper()
+	arch := archivetest.NewMemory()
+	if watermark >= 0 {
+		if _, err := arch.Append(w.t.Context(), feed, evtid.ID{}, w.records[:watermark+1]); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	state, err := recoverytest.New(w.log, arch, nil).Sync(w.t.Context())
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return state
 }
 
 // check runs two checks, because the first check may postpone its report.
@@ -414,9 +432,7 @@ func TestAdvancingWatermarkDoesNotHideLoss(t *testing.T) {
 				check()
 			}
 			w.write(10, 12)
-			if _, err := w.log.Compare(t.Context(), w.records[6].ID); err != nil {
-				t.Fatal(err)
-			}
+			w.recover(6)
 			w.publish(6, 11)
 			if tt.early {
 				if _, err := w.log.TrimThrough(t.Context(), w.records[10].ID, w.records[11].ID); err != nil {
@@ -450,9 +466,7 @@ func TestDetectsSecondLossAtSameWatermark(t *testing.T) {
 	loseAll := func() {
 		t.Helper()
 		w.server.Do("FLUSHALL")
-		if _, err := w.log.Compare(t.Context(), w.records[9].ID); err != nil {
-			t.Fatal(err)
-		}
+		w.recover(9)
 	}
 	w.publish(-1, 9)
 	check()
@@ -533,9 +547,7 @@ func TestDetectsLossOfUnarchivedTail(t *testing.T) {
 		w.detector.Committed(w.records[13].ID)
 		w.check()
 		if lose == "FLUSHALL" { // redis may lose more before the archiver archives again
-			if _, err := w.log.Compare(t.Context(), w.records[9].ID); err != nil {
-				t.Fatal(err)
-			}
+			w.recover(9)
 		} else {
 			w.publish(9, 13)
 		}
@@ -744,5 +756,23 @@ func TestDetectsLossEnclosingEarlierLoss(t *testing.T) {
 				t.Errorf("reported %v, want %v", got, want)
 			}
 		})
+	}
+}
+
+// A read-only process learns the durability from Redis, and remembers it after a wipe.
+func TestCommitStreamIsNotChecked(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	if err := recoverytest.New(w.log, w.arch, nil).ChangeSettings(t.Context(), redislog.Settings{Commit: true}); err != nil {
+		t.Fatal(err)
+	}
+	for n := 10; n < 12; n++ {
+		w.write(n, n+1)
+		w.check()
+		w.server.Do("FLUSHALL")
+		w.check()
+	}
+	if len(w.lost) > 0 {
+		t.Errorf("reported %+v", w.lost)
 	}
 }

@@ -124,7 +124,10 @@ end
 
 -- roll_back removes the records of a failed append, which no reader has seen yet. failure is a reply or an error.
 local function roll_back(failure)
-  if written > 0 and pcall_redis('XDEL', live, unpack(ids, 1, written)) ~= written then return 'PARTIAL' end
+  if written > 0 then
+    if pcall_redis('XDEL', live, unpack(ids, 1, written)) ~= written then return 'PARTIAL' end
+    pcall_redis('HINCRBY', epoch_key, 'removed', written) -- see removals.go
+  end
   return type(failure) == 'table' and failure.err or failure
 end
 

@@ -9,6 +9,10 @@ local live, published, archived = KEYS[1], ARGV[2], ARGV[3]
 if (redis.call('GET', KEYS[2]) or '') ~= ARGV[1] then return NOT_READY end
 redis.call('HSET', epoch_key, 'epoch', ARGV[4], 'phase', 'diverged', 'rolled_back', archived)
 
+-- The stream may be a new one, so the count of its removals starts again (see removals.go).
+local info = to_map(redis.call('XINFO', 'STREAM', live))
+redis.call('HSET', epoch_key, 'removed', string.format('%.0f', info['entries-added'] - info.length))
+
 -- XSETID could also lower the last ID of an empty stream.
 if less(last_id(live), archived) then redis.call('XSETID', live, archived) end
 if less(last_id(KEYS[3]), archived) then redis.call('XADD', KEYS[3], 'MAXLEN', 1, archived, 't', '') end

@@ -90,11 +90,6 @@ local function has_above(key, id)
   return #redis.call('XRANGE', key, '(' .. id, '+', 'COUNT', 1) > 0
 end
 
--- was_removed reports whether an entry has left the live stream without a trim by evtlog.
-local function was_removed(live, trimmed, id)
-  return less(newest_through(trimmed, '+'), id) and newest_through(live, id) ~= id
-end
-
 -- trim_below removes all entries below an ID, and returns their number. It is the only exact
 -- trim by id, and always names an entry that exists. At another id, XTRIM can leave a node that
 -- has deleted entries only, and Redis 8 cannot load a snapshot with one (redis issue 15808).
@@ -102,15 +97,6 @@ local function trim_below(key, id)
   local oldest_kept = redis.call('XRANGE', key, id, '+', 'COUNT', 1)[1]
   if not oldest_kept then return redis.call('XTRIM', key, 'MAXLEN', 0) end
   return redis.call('XTRIM', key, 'MINID', oldest_kept[1])
-end
-
--- mark_lost sets the trim mark and the rewind mark if the newest archived record has disappeared
--- without a trim by evtlog. Newer records may have been lost with it.
-local function mark_lost(live, trimmed, rewound, archived)
-  if was_removed(live, trimmed, archived) then
-    redis.call('XADD', trimmed, 'MAXLEN', 1, archived, 't', '')
-    redis.call('SET', rewound, archived)
-  end
 end
 
 -- note_missed widens the range of records that a group without a catch-up stream has skipped. The
@@ -138,11 +124,10 @@ local function mark_read(catchup, group, id)
   redis.call('XGROUP', 'SETID', catchup, group, last)
 end
 
--- trimmed_pending returns the oldest pending entry of a group in the live stream, if another
--- program has trimmed it, and the catch-up stream can still take it. Otherwise it returns nil.
-local function trimmed_pending(live, catchup, group)
-  local id = redis.call('XPENDING', live, group)[2]
-  if id and newest_through(live, id) == '0-0' and less(last_id(catchup), id) then return id end
+-- start_lagging makes a group continue in its catch-up stream, after its current position.
+local function start_lagging(live, catchup, group, position)
+  mark_read(catchup, group, position)
+  redis.call('XGROUP', 'SETID', live, group, LAGGING_POSITION)
 end
 
 -- remove_finished deletes the acknowledged entries from a catch-up stream, including those after an

@@ -1,7 +1,7 @@
 -- Trims the live stream. A group with a catch-up stream loses nothing, because its pending entries
 -- move there and its unread records are later copied from the archive.
 --
--- KEYS: live stream, trim mark, watermark, checkpoint, rewind mark
+-- KEYS: live stream, trim mark, watermark
 -- ARGV: newest ID to remove; oldest ID to keep; key prefix of catch-up streams; the archive's
 -- watermark or ''; 1 to wait for other programs' groups; key prefix for note_missed; and optionally
 -- entry IDs, in which case only those entries are deleted
@@ -15,15 +15,6 @@ local published = redis.call('GET', KEYS[3]) or ''
 if published ~= ARGV[4] then return {-1, 0, published} end
 local newest = newest_through(live, through)
 if newest == '0-0' then return {0, 0, ''} end
--- If another program has trimmed since the checkpoint, this trim would hide the hole. With an
--- archive it waits for the next checkpoint. Without one it marks the end of the hole for the loss detector.
-local checkpoint = redis.call('GET', KEYS[4]) or '{"oldest":""}'
-local oldest = checkpoint:match('"oldest":"(%d+%-%d+)"')
-if oldest and was_removed(live, trimmed, oldest) then
-  if published ~= '' then return {0, 0, ''} end
-  local first = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1][1]
-  redis.call('SET', KEYS[5], before(first))
-end
 
 local reply, groups, moves = {1, 0, newest}, groups_of(live), MAX_MOVES
 local mark = newest_through(trimmed, '+')
@@ -71,25 +62,20 @@ end
 
 for _, g in ipairs(groups) do
   if g.has_catchup and g.position ~= LAGGING_POSITION and less(g.position, newest) then
-    mark_read(g.catchup, g.name, g.position)
-    redis.call('XGROUP', 'SETID', live, g.name, LAGGING_POSITION)
+    start_lagging(live, g.catchup, g.name, g.position)
   end
 end
 
 redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- rejected if it is there already
+local again = false
 if only then
   for _, g in ipairs(groups) do redis.call('XACK', live, g.name, unpack(only)) end
   reply[2] = redis.call('XDEL', live, unpack(only))
 else
   reply[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
-  if reply[2] > 5000 then return reply end
-  reply[2] = reply[2] + trim_below(live, keep)
+  again = reply[2] > 5000
+  if not again then reply[2] = reply[2] + trim_below(live, keep) end
 end
-oldest = (redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1] or {''})[1]
-local renewed = '"oldest":"' .. oldest .. '"'
-local added = oldest == '' and to_map(redis.call('XINFO', 'STREAM', live))['entries-added']
-if added then renewed = string.format('%s,"next_entry":%.0f', renewed, added + 1) end
-checkpoint = checkpoint:gsub(',"next_entry":%d+', '')
-redis.call('SET', KEYS[4], (checkpoint:gsub('"oldest":"[^"]*"', renewed, 1)))
-reply[1] = 0
+redis.call('HINCRBY', epoch_key, 'removed', reply[2]) -- see removals.go
+reply[1] = again and 1 or 0
 return reply

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -37,7 +38,9 @@ func (w *fixture) must(err error) {
 }
 
 func (w *fixture) newCountingGroup(name string) countingGroup {
-	_, err := w.log.Group(name).Create(w.t.Context(), redislog.Oldest())
+	_, err := recoverytest.New(w.log, w.arch, nil).Await(w.t.Context())
+	w.must(err)
+	_, err = w.log.Group(name).Create(w.t.Context(), redislog.Oldest())
 	w.must(err)
 	return countingGroup{w, name, map[evtid.ID]int{}}
 }
@@ -78,7 +81,7 @@ func (w *fixture) cycleOnce(cfg Config, log Log) {
 
 // Another client trims the stream at each step of a cycle in turn. One group immediately reads past
 // the gap, and the other group is stopped.
-func TestGroupsMissNoArchivedRecordAfterForeignTrim(t *testing.T) {
+func TestStoppedGroupMissesNoArchivedRecordAfterForeignTrim(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	w := newFixture(t)
@@ -101,7 +104,7 @@ func TestGroupsMissNoArchivedRecordAfterForeignTrim(t *testing.T) {
 					return nil
 				}})
 				w.cycleOnce(cfg, nil)
-				if r, s := running.missed(), stopped.missed(); r+s > 0 || running.got[id(10)] != 1 {
+				if r, s := running.missed(), stopped.missed(); s > 0 || running.got[id(10)] != 1 {
 					t.Errorf("%+v, MAXLEN %s at step %d: the groups missed %d and %d records; record 10 came %d times", cfg.Keep, keep, at, r, s, running.got[id(10)])
 				}
 			}
@@ -123,67 +126,24 @@ func TestForeignTrimDoesNotRewindUpToDateGroup(t *testing.T) {
 	w.cycleOnce(Config{}, nil)
 	w.cycleOnce(Config{}, nil)
 	w.server.Do("CONFIG", "SET", "maxmemory", "0")
-	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 || len(events[notice.Rewound](w)) > 0 {
+	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 {
 		t.Errorf("the group was moved back: %+v", w.events)
 	}
-	if lost := events[notice.Lost](w); len(lost) != 1 || lost[0].Group != "foreign" || lost[0].To != id(400) || !lost[0].Uncertain {
-		t.Errorf("reported %+v; want that the foreign group may have missed 400", lost)
+	if lost := events[notice.Lost](w); len(lost) != 1 || lost[0].Group != "" || lost[0].To != id(401).Prev() || !lost[0].Uncertain {
+		t.Errorf("reported %+v; want one uncertain report of 400 records", lost)
 	}
 	if n := w.newCountingGroup("new").missed(); n > 0 {
 		t.Errorf("a new group missed %d records", n)
 	}
 }
 
-// A producer appends with MAXLEN. A group that misses records is rewound once, not in every cycle.
-func TestConstantForeignTrimsRewindOnce(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	g := w.newCountingGroup("g")
-	w.append(100)
-	w.cycleOnce(Config{}, nil)
-	for range 20 {
-		w.append(9)
-		w.server.Do("XTRIM", feed.Key(), "MAXLEN", "100")
-		g.missed()
-		w.append(1)
-		w.server.Do("XREADGROUP", "GROUP", "g", "busy", "STREAMS", feed.Key(), ">")
-		w.cycleOnce(Config{}, nil)
-		w.server.Do("XACK", feed.Key(), "g", id(w.appended).Entry())
-		g.got[id(w.appended)]++
-	}
-	if n, rewinds := g.missed(), len(events[notice.Rewound](w)); n > 0 || rewinds != 1 {
-		t.Errorf("the group missed %d records, and went back %d times", n, rewinds)
-	}
-}
-
-// A group reads past a foreign trim, and the next cycle has to rewind for another reason.
-func TestRewindDoesNotHideAForeignTrim(t *testing.T) {
-	t.Parallel()
-	w := newFixture(t)
-	g := w.newCountingGroup("g")
-	w.append(30)
-	g.read(10)
-	w.cycleOnce(Config{}, nil)
-	w.append(5)
-	run, err := w.log.ReadBatch(t.Context(), id(30), 5)
-	w.must(err)
-	_, err = w.arch.Append(t.Context(), feed, id(30), run.Records) // and never published
-	w.must(err)
-	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
-	g.read(1000)
-	w.cycleOnce(Config{}, nil)
-	if n := g.missed(); n > 0 || g.got[id(10)] != 1 {
-		t.Errorf("the group missed %d records; record 10 came %d times", n, g.got[id(10)])
-	}
-}
-
-// No archiver runs after the foreign trim, so the trim mark stays where it was.
 func TestReadWithoutArchiveReportsForeignTrim(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	w.append(50)
 	w.cycleOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
+	w.cycleOnce(Config{}, nil)
 	var last error
 	for _, err := range logreader.New(feed, w.log, recovery.New(recovery.Config{Log: w.log}), nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
 		last = err
@@ -215,9 +175,8 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 			client, err := redislog.Open(t.Context(), redislog.Config{URL: proxy.URL()})
 			w.must(err)
 			defer client.Close()
-			w.log = client.Log(feed)
+			w.log = client.ArchivedLog(feed)
 			w.reset()
-			g := w.newCountingGroup("g")
 			w.append(5)
 			w.cycleOnce(Config{}, nil)
 
@@ -229,31 +188,18 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 			replica.Do("REPLICAOF", "NO", "ONE")
 			w.append(20)
 			a := w.archiver(Config{}, nil)
-			a.arch = afterAppend{w.arch, func() {
+			a.arch.Archive = afterAppend{w.arch, func() {
 				proxy.Retarget(replica.Addr)
 				proxy.CutAll()
 			}}
 			_ = a.fullCycle(t.Context()) // may fail because of the disconnect
-			a.arch = w.arch
+			a.arch.Archive = w.arch
 			w.append(5)
 			w.must(a.fullCycle(t.Context()))
-			if n := g.missed(); n > 0 || len(w.archived()) != 30 {
+			if n := w.newCountingGroup("g").missed(); n > 0 || len(w.archived()) != 30 {
 				t.Errorf("the group missed %d of %d archived records", n, len(w.archived()))
 			}
 		})
-	}
-}
-
-func TestNotArchived(t *testing.T) {
-	t.Parallel()
-	var inRedis []evtlog.Record
-	for _, n := range []int{1, 2, 3, 4, 6, 7} {
-		inRedis = append(inRedis, evtlog.Record{ID: id(n)})
-	}
-	got := notArchived(inRedis, []evtid.ID{id(3), id(5)})
-	want := []redislog.Span{{After: id(1).Prev(), To: id(2)}, {After: id(4).Prev(), To: id(4)}, {After: id(6).Prev(), To: id(7)}}
-	if !slices.Equal(got, want) {
-		t.Errorf("%v, want %v", got, want)
 	}
 }
 
@@ -320,6 +266,7 @@ func TestUnseenRemovalAtAnyStepIsReported(t *testing.T) {
 		for how, removal := range removals {
 			for at, steps := 0, 1; at < steps; at++ {
 				w.reset()
+				w.must(w.log.Create(t.Context()))
 				w.produce(c.before, "5")
 				a := w.archiver(c.cfg, nil)
 				w.must(a.fullCycle(t.Context()))
@@ -343,7 +290,7 @@ func TestUnseenRemovalAtAnyStepIsReported(t *testing.T) {
 	}
 }
 
-// Removing a record before the first cycle, or after it was archived, is not a loss.
+// Neither the removals before the first cycle nor evtlog's own removals are a loss.
 func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -356,7 +303,10 @@ func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	}
 	a.cfg.Keep = evtlog.Keep{}
 	w.must(a.fullCycle(t.Context()))
-	w.server.Do("XDEL", feed.Key(), id(w.appended).Entry())
+	_, err := w.log.TrimErased(t.Context(), []evtid.ID{id(w.appended - 1)}, id(w.appended))
+	w.must(err)
+	w.must(a.fullCycle(t.Context()))
+	w.server.Do("DEL", feed.Key())
 	w.produce(1, "5")
 	w.must(a.fullCycle(t.Context()))
 	if lost := events[notice.Lost](w); len(lost) > 0 {

@@ -1,0 +1,173 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/notice"
+)
+
+// maxBatchRecords limits the number of records in a batch. Log.ReadBatch also limits the batch's
+// size in bytes.
+const maxBatchRecords = 10_000
+
+// maxDeferredCycles is the number of cycles that may put off archiving to wait for Config.Batch
+// records. With default intervals of up to 1.1 s, a record is then archived within 10 s.
+const maxDeferredCycles = 8
+
+// archiveNew archives the new records between two cycles. It calls sync only if the state turns out
+// to be out of date, which saves a request to the archive.
+func (w *worker) archiveNew(ctx context.Context) error {
+	if err := w.archive(ctx, true); !errors.Is(err, errRestartCycle) {
+		return err
+	}
+	if err := w.sync(ctx); err != nil {
+		return err
+	}
+	return w.archive(ctx, true)
+}
+
+// archive appends the records above the watermark to the archive in batches, until none remain or
+// maxCycleBytes is reached. Unless force is true, it leaves fewer than Config.Batch records in
+// Redis for up to maxDeferredCycles calls.
+func (w *worker) archive(ctx context.Context, force bool) error {
+	force = force || w.cycle.hasBacklog || w.deferredCycles >= maxDeferredCycles
+	w.cycle.hasBacklog = false
+	batch, err := w.readBatch(ctx, w.state, w.state.Published)
+	for err == nil {
+		if len(batch.Records) == 0 {
+			w.deferredCycles = 0
+			return nil
+		}
+		if !force && !batch.More && len(batch.Records) < w.cfg.Batch {
+			w.deferredCycles++
+			return nil
+		}
+		w.cycle.add(batch)
+		if w.cycle.isFull() && batch.More {
+			w.cycle.hasBacklog = true
+			return w.archiveBatch(ctx, batch)
+		}
+		batch, err = w.archiveAndPrefetch(ctx, batch)
+	}
+	return err
+}
+
+// archiveAndPrefetch archives a batch while it concurrently reads the next batch from Redis.
+func (w *worker) archiveAndPrefetch(ctx context.Context, batch redislog.Batch) (next redislog.Batch, err error) {
+	if !batch.More {
+		return next, w.archiveBatch(ctx, batch)
+	}
+	in, last := w.state, batch.Records[len(batch.Records)-1].ID
+	read := make(chan error, 1)
+	var ahead redislog.Batch
+	go func() {
+		read <- supervise.Catch(func() (err error) {
+			ahead, err = w.readBatch(ctx, in, last)
+			return err
+		})
+	}()
+	defer func() { // the read must end before the next cycle, even after a panic
+		err = errors.Join(err, <-read)
+		next = ahead
+	}()
+	return next, w.archiveBatch(ctx, batch)
+}
+
+// archiveBatch appends a batch to the archive and publishes the new watermark.
+func (w *worker) archiveBatch(ctx context.Context, batch redislog.Batch) error {
+	if err := w.holdLease(ctx); err != nil {
+		return err
+	}
+	prev, last := w.state.Published, batch.Records[len(batch.Records)-1].ID
+	w.inSync = false
+	began := time.Now()
+	watermark, err := w.arch.Append(ctx, w.cfg.Stream, prev, batch.Records)
+	if errors.Is(err, archive.ErrConflict) {
+		return errRestartCycle
+	}
+	if err != nil {
+		return err
+	}
+	if watermark != last {
+		return errRestartCycle
+	}
+	if w.cfg.Memory != nil {
+		w.cfg.Memory.NoteProgress()
+	}
+	w.cfg.Observer.Emit(notice.Archived{Stream: w.cfg.Stream, After: prev, To: watermark, Records: len(batch.Records), Took: time.Since(began)})
+	if err := w.log.PublishWatermark(ctx, w.state, watermark); err != nil {
+		return restartIfOutdated(err)
+	}
+	w.state.Published, w.inSync = watermark, true
+	return nil
+}
+
+// readBatch returns the next records to archive, or errRestartCycle if the epoch of in has ended. It
+// reports and omits records from other Redis clients that have no valid evtlog ID or are too large for
+// the archive.
+func (w *worker) readBatch(ctx context.Context, in redislog.State, after evtid.ID) (batch redislog.Batch, err error) {
+	for {
+		batch, err = w.log.ReadBatch(ctx, after, maxBatchRecords)
+		if err != nil {
+			return batch, err
+		}
+		if !batch.State.Continues(in) {
+			return batch, errRestartCycle
+		}
+		if len(batch.Records) == 0 {
+			w.reportForeign(batch.Foreign)
+			return batch, nil
+		}
+		if batch.More {
+			batch = withoutPartialAppend(after, batch)
+		}
+		after = batch.Records[len(batch.Records)-1].ID
+		batch.Records = slices.DeleteFunc(batch.Records, func(r evtlog.Record) bool {
+			tooLarge := evtlog.CheckSize(r.Fields) != nil
+			if tooLarge {
+				batch.Foreign = append(batch.Foreign, redislog.Entry{Record: r, Raw: r.ID.Entry()})
+			}
+			return tooLarge
+		})
+		w.reportForeign(batch.Foreign)
+		if len(batch.Records) > 0 || !batch.More {
+			return batch, nil
+		}
+	}
+}
+
+// withoutPartialAppend removes a possibly incomplete atomic append from the end of a full batch, so
+// that the append is archived as a whole in the next batch. The result is never empty, because a
+// full batch is larger than any atomic append.
+func withoutPartialAppend(after evtid.ID, batch redislog.Batch) redislog.Batch {
+	batch.Records = batch.Records[:wire.CompleteLen(after, batch.Records)]
+	last := batch.Records[len(batch.Records)-1].ID.Entry()
+	batch.Foreign = slices.DeleteFunc(batch.Foreign, func(e redislog.Entry) bool { return redislog.LessEntry(last, e.Raw) })
+	return batch
+}
+
+// reportForeign emits one notice for each record that cannot be archived and has not been reported
+// yet.
+func (w *worker) reportForeign(foreign []redislog.Entry) {
+	slices.SortFunc(foreign, func(x, y redislog.Entry) int {
+		if redislog.LessEntry(x.Raw, y.Raw) {
+			return -1
+		}
+		return 1
+	})
+	for _, e := range foreign {
+		if redislog.LessEntry(w.lastForeignEntry, e.Raw) {
+			w.lastForeignEntry = e.Raw
+			w.cfg.Observer.Emit(notice.ForeignRecord{Stream: w.cfg.Stream, Entry: e.Raw, Fields: e.Fields})
+		}
+	}
+}

@@ -1,0 +1,148 @@
+package archiver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog/actors/internal/trimming"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// unattendedChecks is the number of Config.Interval intervals for which a catch-up stream may have no
+// consumer before the actor is degraded.
+const unattendedChecks = 10
+
+// groupsMayLag reports that a trim or a recovery may have created a lagging group. The mailbox
+// contains at most one.
+type groupsMayLag struct{}
+
+// recordDue wakes the catch-up actor when the next record of a group with delayed delivery is due.
+type recordDue struct{}
+
+// catchUpActor serves lagging groups, whose unread records are no longer in Redis. It copies those
+// records from the archive into each group's catch-up stream.
+type catchUpActor struct {
+	archiver *Archiver
+	self     *supervise.Self
+	lease    *trimming.Lease
+	filler   trimming.Filler
+	// lastCheck is when checkConsumers last queried Redis. unattendedSince stores, for each lagging
+	// group without a consumer, when the group was first found in that state.
+	lastCheck       time.Time
+	unattendedSince map[string]time.Time
+}
+
+// Receive implements [actor.Actor].
+func (l *catchUpActor) Receive(c actor.Context) {
+	ctx, cfg := l.self.Context(), &l.archiver.cfg
+	switch c.Message().(type) {
+	case *actor.Started, tick:
+		l.self.Ready()
+		asleep := cfg.Activity.Run(l.self, cfg.Interval/5, tick{}, func() error { return l.serve(ctx) })
+		if asleep {
+			l.lease.Release(ctx)
+		}
+	case groupsMayLag:
+		l.archiver.catchUp.markReceived()
+		l.self.After(0, tick{})
+	case recordDue:
+		l.self.After(0, tick{})
+	case *actor.Restarting, *actor.Stopping:
+		l.lease.Release(ctx)
+	}
+}
+
+// serve fills the catch-up streams, and schedules a wakeup for the next record that is due in a
+// delayed group.
+func (l *catchUpActor) serve(ctx context.Context) (err error) {
+	if !l.filler.IsStillIdle(ctx) {
+		err = l.fill(ctx)
+	}
+	if recovery.IsMismatch(err) {
+		l.lease.Release(ctx) // another process may have the right archive
+	}
+	if idleTime := l.filler.IdleTime(); idleTime > 0 {
+		l.self.After(idleTime, recordDue{})
+	}
+	return err
+}
+
+func (l *catchUpActor) fill(ctx context.Context) error {
+	held, err := l.lease.Hold(ctx)
+	if err != nil {
+		return err
+	}
+	if !held {
+		return activity.ErrUnfinished
+	}
+	anyLagging, _, err := l.filler.FillOnce(ctx)
+	if err != nil {
+		return err
+	}
+	if !anyLagging {
+		return nil
+	}
+	l.self.Report(nil) // clear an old error now, because Serve may run indefinitely
+	l.unattendedSince = nil
+	if l.filler.IdleTime() > 0 {
+		return nil
+	}
+	return l.filler.Serve(ctx)
+}
+
+// checkConsumers reports the actor as degraded while a lagging group has no consumer that reads its
+// catch-up stream.
+func (l *catchUpActor) checkConsumers(ctx context.Context) error {
+	log, cfg := l.archiver.log, &l.archiver.cfg
+	if time.Since(l.lastCheck) < cfg.Interval {
+		return nil
+	}
+	l.lastCheck = time.Now()
+	groups, err := log.LaggingGroups(ctx)
+	if err != nil {
+		return err
+	}
+	var reasons []error
+	since := map[string]time.Time{}
+	for _, g := range groups {
+		unattended, err := log.Unattended(ctx, g, redislog.UnattendedAfter)
+		if err != nil {
+			return err
+		}
+		if !unattended {
+			continue
+		}
+		since[g.Group] = cmp.Or(l.unattendedSince[g.Group], l.lastCheck)
+		if l.lastCheck.Sub(since[g.Group]) >= unattendedChecks*cfg.Interval {
+			reasons = append(reasons, &redislog.UnattendedError{Stream: cfg.Stream, Group: g.Group})
+		}
+	}
+	l.unattendedSince = since
+	l.self.Report(errors.Join(reasons...))
+	return nil
+}
+
+// CatchUpSpec returns the specification of the actor that copies archived records back into Redis
+// for lagging consumer groups. This actor is separate from the archiver's, so that it keeps working
+// while a large batch is archived, and can run in processes that only read the archive.
+func (a *Archiver) CatchUpSpec() supervise.Spec {
+	return supervise.Spec{Name: "catchup", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
+		a.catchUp.component.Store(self.Component)
+		l := &catchUpActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
+		l.filler = trimming.Filler{
+			Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Recover: a.recoverer.AwaitReadable,
+			Budget: a.cfg.Memory, OnLost: a.reportLost, OnIdle: l.checkConsumers,
+		}
+		return l
+	}}
+}
+
+// NotifyCatchUp tells the catch-up actor that a group may have started lagging. It never blocks.
+func (a *Archiver) NotifyCatchUp() { a.catchUp.notify(groupsMayLag{}) }
