@@ -30,19 +30,6 @@ func isVisible(id evtid.ID, state redislog.State) bool {
 	return !state.Settings.Commit || !state.Published.Less(id)
 }
 
-// confirmRead returns the state that decides which records are visible, after they were read from
-// Redis. before is a state from before that read.
-func (s *Stream) confirmRead(ctx context.Context, before redislog.State) (redislog.State, error) {
-	after, err := s.recovery.AwaitReadable(ctx)
-	if err != nil {
-		return after, err
-	}
-	if after.Settings.Commit && !after.Continues(before) {
-		return after, fmt.Errorf("%w: Redis may have lost data of %s during the call; try again", evtlog.ErrRecovering, s.name)
-	}
-	return after, nil
-}
-
 // awaitVisible returns nil once users may learn of a record that was just found in Redis. id may be zero.
 func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 	state, err := s.recovery.AwaitReadable(ctx)

@@ -119,8 +119,11 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 
 // visiblePending returns the records of a page that users may see, including their last errors.
 func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before redislog.State) ([]PendingRecord, error) {
-	state, err := g.stream.confirmRead(ctx, before)
+	state, err := g.stream.redis.State(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if err := g.stream.checkGroupsSince(ctx, before); err != nil {
 		return nil, err
 	}
 	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !isVisible(p.ID, state) }))

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -184,6 +185,7 @@ func TestHandlerSkipsARecordThatIsLostWhileItWaitsForTheArchive(t *testing.T) {
 			c := h.consume(runtime.ConsumerConfig{Ordered: ordered})
 			h.expectWait(c)
 			h.server.Do("XDEL", h.Name().Key(), lost.Entry())
+			h.server.Do("XGROUP", "DESTROY", h.Name().Key(), redislog.MarkerGroup) // a loss ends the epoch
 			h.release()
 			h.expectFirstAttempts(first, last)
 			h.check(c.Drain(wait.Context(t)))

@@ -121,7 +121,6 @@ func TestHandlerSkipsALostRecordThatTheWatermarkHasPassed(t *testing.T) {
 			t.Parallel()
 			b := openBank(t)
 			lost := b.stallAndGiveUp(b.pay)
-			b.archive.unreadable.Store(true)
 			c := b.consume(runtime.ConsumerConfig{Ordered: ordered})
 			b.server.Do("FLUSHALL")
 			later := b.appendAbove(lost)
@@ -130,7 +129,6 @@ func TestHandlerSkipsALostRecordThatTheWatermarkHasPassed(t *testing.T) {
 				w, _ := b.archive.Watermark(t.Context(), payments)
 				return w == later
 			})
-			b.archive.unreadable.Store(false)
 			b.check(c.Drain(wait.Context(t)))
 			if credits := b.credits(); len(credits) > 0 {
 				t.Errorf("the handler received the lost record %v", credits)

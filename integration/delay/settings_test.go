@@ -106,7 +106,7 @@ func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
 	waiting := w.add(time.Hour, 5)
 	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
 	expectRejected(t, p, 0, "would handle records too early")
-	expectRejected(t, w.open(runtime.StreamConfig{ReadOnly: true}), 0, "would handle records too early")
+	expectRejected(t, w.open(runtime.StreamConfig{ReadOnly: true, ExternalArchive: true}), 0, "would handle records too early")
 	p.expectWaiting(5, day)
 
 	h := w.handler(0)
@@ -157,7 +157,7 @@ func TestProcessWithoutTheArchiveKnowsThatALaggingGroupIsUpToDate(t *testing.T) 
 	p.archiveAndTrim()
 	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
 	wait.For(t, "the catch-up stream", func() bool { return w.inCatchUpStream(waiting[0]) })
-	lag := w.open(runtime.StreamConfig{ReadOnly: true}).lag()
+	lag := w.open(runtime.StreamConfig{ReadOnly: true, ExternalArchive: true}).lag()
 	if lag.Records != 0 || !lag.Exact || lag.Unattended || lag.NotDue != 2 || !lag.NotDueMore {
 		t.Errorf("the lag is %+v", lag)
 	}

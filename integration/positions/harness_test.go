@@ -103,7 +103,7 @@ func (w *testEnv) start() *process { return w.startWith(&faultyArchive{Archive: 
 func (w *testEnv) startWithoutArchive() *process { return w.startWith(nil, true) }
 
 func (w *testEnv) startWith(a *faultyArchive, readOnly bool) *process {
-	cfg := runtime.StreamConfig{Name: name, ReadOnly: readOnly}
+	cfg := runtime.StreamConfig{Name: name, ReadOnly: readOnly, ExternalArchive: a == nil}
 	if a != nil {
 		cfg.Archive = a
 	}

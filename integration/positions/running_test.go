@@ -102,16 +102,28 @@ func TestLossUnderLoadRedeliversNothingBelowStoredPosition(t *testing.T) {
 	}
 }
 
-func TestConsumerWithoutTheArchiveIsCorrected(t *testing.T) {
+func TestConsumerWithoutTheArchiveWaitsForRecovery(t *testing.T) {
 	w := newTestEnv(t)
 	p, _ := startCaughtUp(w, 20)
 	ids := p.add(3)
 	p.stop()
 	w.wipe()
-	h := &handler{}
-	w.startWithoutArchive().consume(h, runtime.ConsumerConfig{Start: evtlog.FromNew})
+	member, h := w.startWithoutArchive(), &handler{}
+	joined := make(chan error, 1)
+	go func() {
+		_, err := member.group().Consume(w.ctx, h.handle, withTimers(runtime.ConsumerConfig{Start: evtlog.FromNew}))
+		joined <- err
+	}()
+	if _, err := member.group().Members(w.ctx); !errors.Is(err, evtlog.ErrRecovering) {
+		t.Errorf("Members returned %v, want ErrRecovering", err)
+	}
+	if len(joined) > 0 || w.redis.Do("EXISTS", name.CatchUpStream("g")) != ":0" {
+		t.Error("the consumer has created its group")
+	}
 	w.start()
-	wait.For(t, "the records that the group had not read", func() bool { return h.has(ids) })
+	must(t, wait.Receive(t, "the consumer to join", joined))
+	must(t, member.rt.Drain(w.ctx))
+	h.expect(t, ids)
 }
 
 func TestPositionOfAConsumerWithoutTheArchiveIsStored(t *testing.T) {
@@ -227,10 +239,10 @@ func TestConsumerWaitsIfRedisIsLostWhileTheArchiveIsUnavailable(t *testing.T) {
 	}
 }
 
-// degradedConsumers returns the reasons for which consumers are Degraded.
+// degradedConsumers returns the reasons for which consumers are Degraded or Recovering.
 func degradedConsumers(p *process) (reasons []error) {
 	for _, c := range p.rt.Health().Components {
-		if strings.Contains(c.Path, "/group/") && c.State == notice.Degraded {
+		if strings.Contains(c.Path, "/group/") && (c.State == notice.Degraded || c.State == notice.Recovering) {
 			reasons = append(reasons, c.Err)
 		}
 	}
@@ -238,16 +250,37 @@ func degradedConsumers(p *process) (reasons []error) {
 }
 
 func TestPausedConsumerStaysPausedThroughAWipe(t *testing.T) {
-	w := newTestEnv(t)
-	p, h := w.start(), &handler{}
-	c := p.consume(h, plain)
-	must(t, p.group().Pause(w.ctx))
-	p.add(5)
-	p.archiveAndTrim()
-	p.archive.isUnavailable.Store(true)
-	w.wipe()
-	wait.For(t, "the consumer to notice", func() bool { return !c.Stats().Paused })
-	p.archive.isUnavailable.Store(false)
-	wait.For(t, "the consumer to pause again", func() bool { return c.Stats().Paused })
-	h.expect(t, nil)
+	t.Parallel()
+	for kind, hasArchive := range map[string]bool{"with the archive": true, "without the archive": false} {
+		t.Run(kind, func(t *testing.T) {
+			w := newTestEnv(t)
+			p, h := w.start(), &handler{}
+			member := p
+			if !hasArchive {
+				member = w.startWithoutArchive()
+			}
+			c := member.consume(h, plain)
+			must(t, member.group().Pause(w.ctx))
+			ids := p.add(5)
+			p.archiveAndTrim()
+			p.archive.isUnavailable.Store(true)
+			w.wipe()
+			w.redis.Do("CONFIG", "RESETSTAT")
+			wait.For(t, "the consumer to check the pause twice", func() bool {
+				stats := w.redis.Do("INFO", "commandstats")
+				return strings.Contains(stats, "cmdstat_sunion:") && !strings.Contains(stats, "cmdstat_sunion:calls=1,")
+			})
+			if !c.Stats().Paused {
+				t.Error("the wipe has ended the pause")
+			}
+			p.archive.isUnavailable.Store(false)
+			if !p.lag().Paused {
+				t.Error("the pause was not restored")
+			}
+			h.expect(t, nil)
+			must(t, p.group().Resume(w.ctx))
+			must(t, c.Drain(w.ctx))
+			h.expect(t, ids)
+		})
+	}
 }

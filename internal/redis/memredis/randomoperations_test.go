@@ -386,6 +386,8 @@ func (w *workload) consume() {
 		}
 	}
 	reader.FlushAcks()
+	state, _ := reader.State()
+	w.log.Group(w.group).AckIn(w.ctx, state, w.recentID())
 	reader.Heartbeat()
 }
 
