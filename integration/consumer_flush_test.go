@@ -33,6 +33,7 @@ func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 			return got.handle(ctx, d)
 		})
 		cfg.Consumers[0].Group, cfg.Consumers[0].FetchSize = group, 5
+		cfg.Streams = []runtime.StreamConfig{{Name: streamName, ReadOnly: true, ExternalArchive: true}}
 		start(t, cfg)
 	}
 	follow("slow", "m1", &slow)

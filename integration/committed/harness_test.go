@@ -43,11 +43,10 @@ var (
 // stallingArchive stalls the first write to the stream after armed is set, until an outcome is sent.
 type stallingArchive struct {
 	archive.Archive
-	armed      atomic.Bool
-	stalled    chan evtlog.ID // the last record of the stalled write
-	outcome    chan error     // nil lets the write arrive late
-	unreadable atomic.Bool
-	awaited    sync.Map // the IDs that reads have waited for
+	armed   atomic.Bool
+	stalled chan evtlog.ID // the last record of the stalled write
+	outcome chan error     // nil lets the write arrive late
+	awaited sync.Map       // the IDs that reads have waited for
 }
 
 func (a *stallingArchive) Append(ctx context.Context, s evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
@@ -63,9 +62,6 @@ func (a *stallingArchive) Append(ctx context.Context, s evtlog.StreamName, prev 
 
 func (a *stallingArchive) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	a.awaited.Store(r.AtLeast, true)
-	if s == payments && a.unreadable.Load() {
-		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errBroken) }
-	}
 	return a.Archive.Read(ctx, s, r)
 }
 
