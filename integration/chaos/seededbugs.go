@@ -66,7 +66,7 @@ var sourceBugs = map[string]sourceBug{
 	// An ordered group passes the entries that a late read has taken.
 	"no-gap-check": {keyOrder, "actors/streamconsumer/ordered.go", "m.followsOn(read)", "(ON || TEXT)"},
 	// One trim in ten goes one record past the watermark.
-	"long-trim": {present, "internal/redis/redislog/trim.go", "cmd := eval(trimScript,", `if ON && !archived.IsZero() && archived.UnixMilli()%10 == 0 {
+	"long-trim": {present, "internal/redis/redislog/trim.go", "result, err := l.runTrim(ctx, through, archived, waitForGroups, nil)", `if ON && !archived.IsZero() && archived.UnixMilli()%10 == 0 {
 		if page, _, _ := l.Page(ctx, archived, evtid.Max, 1); len(page) > 0 {
 			through = page[0].ID
 		}
@@ -117,7 +117,7 @@ var sourceBugs = map[string]sourceBug{
 	// An append with Commit does not wait for the archive.
 	"no-wait": {keptCommits, "runtime/archivewait.go", "s.cfg.Durability != Commit || !acceptedByRedis(err)", "ON || TEXT"},
 	// A stop does not archive the remaining records, which the in-process Redis then loses.
-	"no-flush": {present, "actors/archiver/actor.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
+	"no-flush": {present, "actors/archiver/flush.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
 	if ON {
 		return nil
 	}`},
