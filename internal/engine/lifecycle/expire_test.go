@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/recoverytest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -41,6 +42,9 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 	client, err := redislog.Open(ctx, redislog.Config{URL: srv.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour})
 	must(err)
 	defer client.Close()
+	recoverer := recoverytest.New(client.Log(name), store, nil)
+	_, err = recoverer.Await(ctx)
+	must(err)
 	var records []evtlog.Record
 	for _, age := range []time.Duration{48 * time.Hour, 0} {
 		id, err := evtid.Before(time.Now().Add(-age))
@@ -59,7 +63,7 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 	}
 
 	var lost []notice.Lost
-	s := Stream{Redis: client.Log(name), Archive: store, Observer: func(e notice.Notice) {
+	s := Stream{Redis: client.Log(name), Archive: store, Recovery: recoverer, Observer: func(e notice.Notice) {
 		if l, ok := e.(notice.Lost); ok {
 			lost = append(lost, l)
 		}

@@ -345,12 +345,25 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 		}
 		lost = true
 		d.report(g)
+		d.reportOlderParts(near, id, newest)
 	}
 	return lost, nil
 }
 
 func (d *Detector) isReported(id evtid.ID) bool {
 	return slices.ContainsFunc(d.reported, func(g idRange) bool { return g.contains(id) })
+}
+
+// reportOlderParts handles a gap around id that encloses earlier losses. Each of those began after a
+// surviving record, which is now lost as well.
+func (d *Detector) reportOlderParts(near neighbourhood, id, newest evtid.ID) {
+	whole, _ := near.gapAround(id, newest, nil)
+	for _, earlier := range slices.Clone(d.reported) {
+		if whole.contains(earlier.after) && !d.isReported(earlier.after) {
+			part, _ := near.gapAround(earlier.after, newest, d.reported)
+			d.report(part)
+		}
+	}
 }
 
 func (d *Detector) report(g idRange) {

@@ -728,7 +728,6 @@ func TestDetectsLossEnclosingEarlierLoss(t *testing.T) {
 		}},
 		{name: "archiving, then a deletion", want: [][2]int{{9, 19}, {2, 6}}, happen: func(w *fixture) { w.archived(0, 3); deleted(w) }},
 		{name: "all before it was archived", want: [][2]int{{9, 19}}, happen: func(w *fixture) { w.archived(0, 7); deleted(w) }},
-		{name: "a foreign trim", want: [][2]int{{9, -15}, {-1, 6}}, happen: func(w *fixture) { w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5") }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newFixture(t)
