@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -45,40 +44,6 @@ func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 	})
 }
 
-// Another client trims pending entries, and the consumer notices the missing bodies before any
-// archiver does.
-func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
-	t.Parallel()
-	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
-		srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
-		writer, log := startWithStream(t, srv, stream)
-		stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
-		ids := appendAndArchive(t, log, 6, "x")
-		srv.Do("XREADGROUP", "GROUP", "g", owner, "STREAMS", key, ">")
-		srv.Do("XACK", key, "g", ids[0].Entry())
-		appendAndArchive(t, log, 0, "")
-		stop(t, writer)
-		srv.Do("XTRIM", key, "MAXLEN", keep)
-
-		var lost reports[notice.Lost]
-		var handled sync.Map
-		consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "m", Block: 20 * time.Millisecond}, Handler: func(_ context.Context, d evtlog.Delivery) error {
-			handled.Store(d.ID, true)
-			return nil
-		}}, lost.observe)
-		for range 10 {
-			last := consumer.Consumers()[0].Stats().LastReply
-			wait.For(t, "the consumer reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
-		}
-		startWithStream(t, srv, stream)
-		drainAll(t, consumer)
-		for i, id := range ids {
-			if _, ok := handled.Load(id); ok != (i > 0) || len(lost.all()) > 0 {
-				t.Fatalf("pending for %s: record %d handled: %v; lost: %v", owner, i, ok, lost.all())
-			}
-		}
-	}
-}
 
 func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 	t.Parallel()
@@ -94,10 +59,10 @@ func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 		return errors.New("not now")
 	}}, lost.observe)
 	drainAll(t, consumer)
-	writer, log = startWithStream(t, srv, stream) // the archiver's checkpoint stores the group's position
+	writer, log = startWithStream(t, srv, stream) // stores the group's position
 	appendAndArchive(t, log, 0, "")
 	stop(t, writer)
-	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
+	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName, ExternalArchive: true}}})
 	id := appendAndArchive(t, plain.Stream(streamName), 1, "bad")[0]
 	wait.For(t, "the record fails", func() bool { return consumer.Consumers()[0].Stats().Failed > 0 })
 	srv.Do("XTRIM", key, "MAXLEN", "0")
@@ -116,6 +81,7 @@ func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
+	appendAndArchive(t, log, 0, "") // recovers the stream
 	if _, err := openRedisLog(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a consumer does
 		t.Fatal(err)
 	}

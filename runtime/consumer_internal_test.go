@@ -145,6 +145,7 @@ func TestEveryNoticeHasLogMessage(t *testing.T) {
 		notice.SecondWriter{}, notice.StateChanged{}, notice.Restarted{}, notice.Archived{}, notice.Trimmed{}, notice.Lost{}, notice.Drained{},
 		notice.Reclaimed{}, notice.HandlerFailed{}, notice.DeadLettered{}, notice.GroupRecreated{}, notice.Unbranded{},
 		notice.ServerWarning{}, notice.ServerWarning{Cleared: true}, notice.GroupRestored{}, notice.PositionsNotStored{}, notice.GroupRepositioned{}, notice.GroupStartedAtEnd{}, notice.ForeignRecord{},
+		notice.RecoveryStarted{}, notice.Recovered{},
 	}
 	kinds := map[string]bool{}
 	for _, e := range notices {
@@ -288,9 +289,9 @@ func TestLagSurvivesTrimAndArchiveOutage(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	_, _, log := startWithStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(10)})
-	_, created := log.redis.Group("g").Create(t.Context(), redislog.Oldest())
+	newGroup(t, log)
 	_, err := log.AppendBatch(t.Context(), make([][]evtlog.Field, 12_500)...)
-	if err := errors.Join(created, err, log.ArchiveAndTrim(t.Context())); err != nil {
+	if err := errors.Join(err, log.ArchiveAndTrim(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []int64{10_010, 12_500, 12_010} {

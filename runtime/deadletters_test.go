@@ -45,6 +45,9 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 // newGroup creates the group g, without a consumer, at the end of the stream.
 func newGroup(t *testing.T, s *Stream) *Group {
 	t.Helper()
+	if _, err := s.recovery.Await(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := s.redis.Group("g").Create(t.Context(), redislog.Newest()); err != nil {
 		t.Fatal(err)
 	}

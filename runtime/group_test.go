@@ -387,7 +387,8 @@ func TestLagOfDeletedGroupIsUnknown(t *testing.T) {
 	if err := rt.Stream(testStream).Group("g").Pause(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	srv.Do("DEL", testStream.Key()) // keeps the paused flag, so that the consumer does not recreate the group
+	srv.Do("EVAL", "redis.call('XGROUP', 'DESTROY', KEYS[1], 'g') return redis.call('DEL', KEYS[2])", "2",
+		testStream.Key(), testStream.CatchUpStream("g")) // keeps the paused flag, so that the consumer does not recreate the group
 	lags, err := rt.Stream(testStream).Admin().Lags(testContext(t))
 	if err != nil || len(lags) != 1 || lags[0].Exact || !strings.Contains(lags[0].Why, "missing from Redis") {
 		t.Errorf("%+v, %v", lags, err)

@@ -31,7 +31,7 @@ import (
 func readOnly(t *testing.T, srv *redistest.Server, store archive.Archive) *runtime.Stream {
 	t.Helper()
 	return start(t, fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, ReadOnly: true, Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, ReadOnly: true, Archive: store, ExternalArchive: store == nil}},
 	}).Stream(testStream)
 }
 

@@ -35,6 +35,5 @@
 // A handler that hangs blocks only its own record, or its own key in an ordered group. A record
 // that crashes the process is eventually dead-lettered without taking its neighbours with it.
 //
-// A pending record that another client trims is redelivered from the archive. If that is
-// impossible, the record is reported as [notice.Lost].
+// A pending record that another Redis client trims is reported as [notice.Lost].
 package streamconsumer

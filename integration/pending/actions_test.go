@@ -217,13 +217,15 @@ func TestActionsRejectWhatIsNotPending(t *testing.T) {
 
 func TestOperatorsDeadLetterSurvivesALossOfRedis(t *testing.T) {
 	w := newTestEnv(t, evtlog.Keep{})
+	must(t, w.stream.Close(w.ctx))
+	w.stream = w.open(runtime.StreamConfig{Durability: runtime.Commit})
 	dead, stuck := w.addFrozen("ann"), w.addFrozen("bob")
 	must(t, w.stream.ArchiveAndTrim(w.ctx))
 	member := w.consume(ordered)
 	w.awaitFailure(dead, 1)
 	w.awaitFailure(stuck, 1)
 	must(t, member.Stop(w.ctx))
-	_, err := w.open(runtime.StreamConfig{Durability: runtime.Commit}).Group("g").DeadLetterNow(w.ctx, dead)
+	_, err := w.stream.Group("g").DeadLetterNow(w.ctx, dead)
 	must(t, err)
 
 	w.redis.Do("FLUSHALL")

@@ -184,6 +184,9 @@ func (volatileHost) Close() error    { return nil }
 
 func TestStopFailsIfItLosesThePositions(t *testing.T) {
 	w := newTestEnv(t)
+	first := w.start()
+	must(t, first.stream.Admin().Create(w.ctx)) // the settings are stored like positions
+	first.stop()
 	started, err := bridge.StartOnHost(w.ctx, runtime.Config{
 		Redis: runtime.Redis{URL: w.url}, Logger: slog.New(slog.DiscardHandler),
 		Archive: &faultyArchive{Archive: w.store, rejects: name.Positions()},
