@@ -54,11 +54,13 @@ func lastRecordThrough(ctx context.Context, read readFunc, key string, to evtlog
 // With an IdempotencyKey, you can retry the call after any error, including an
 // [*evtlog.UncertainError]. If an earlier call has written the records, the retry writes nothing
 // and returns the original ID with duplicate set to true. A retry with different records returns
-// [evtlog.ErrIdempotencyMismatch]. If Redis lost the original records before they were archived,
-// the retry writes them again. If they were erased, it returns [evtlog.ErrNotArchived].
+// [evtlog.ErrIdempotencyMismatch]. If the stream has an archive and Redis lost the original records
+// before they were archived, the retry writes them again. If they were erased, it returns
+// [evtlog.ErrNotArchived].
 //
 // After Redis has restarted, failed over or lost data of an archived stream, the call waits for the
 // stream's recovery. It returns [evtlog.ErrRecovering] if the archive is unavailable at that time.
+// A call that is in flight during such a failure can be uncertain even though ctx has not ended.
 //
 // All other errors are the same as for [Stream.Append].
 func (s *Stream) AppendAtomic(ctx context.Context, precondition evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {

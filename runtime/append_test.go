@@ -265,7 +265,8 @@ func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 
 func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	t.Parallel()
-	srv, writer, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	archived := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory()}
+	srv, writer, log := startWithStream(t, archived)
 	ids := appendSized(t, log, 3, 1)
 	if err := writer.Stop(t.Context()); err != nil {
 		t.Fatal(err)
@@ -292,5 +293,6 @@ func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	want("trimmed by another program", evtlog.ErrUnreachable)
 	srv.Do("DEL", log.name.Key())
 	appendOne(t, log)
+	startOnServer(t, srv, archived) // recovers the stream
 	want("deleted", evtlog.ErrUnreachable)
 }

@@ -182,8 +182,9 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 
 // Resolve determines the outcome of an append that returned an [*evtlog.UncertainError]; pass the
 // ID from that error. It returns nil if the record was written, an [*evtlog.RejectedError] if the
-// record was not written and never will be, and another UncertainError if ctx ends before the
-// outcome is known. The zero ID is rejected with an [*evtid.ParseError].
+// record was not written and never will be, and another UncertainError if the outcome is still
+// unknown. A record that is missing from Redis can stay uncertain until a later record has been appended
+// and, if the stream has an archive, archived. The zero ID is rejected with an [*evtid.ParseError].
 func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 	if err := s.checkWritable("resolve an append to"); err != nil {
 		return err

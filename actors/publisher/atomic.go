@@ -134,9 +134,9 @@ func (c *atomicCall) handleReply(ctx context.Context) (done bool, err error) {
 	return false, err
 }
 
-// confirmDuplicate checks that the record which first used the idempotency key still exists. Recovery
-// removes the idempotency keys of lost records, so a record that is missing within one epoch was
-// removed on purpose, and must not be written again.
+// confirmDuplicate checks that the record which first used the idempotency key still exists. A missing
+// record may have been erased, so it is not written again. If Redis loses a record of an archived stream,
+// recovery removes the idempotency key too, and the retry is not a duplicate.
 func (c *atomicCall) confirmDuplicate(ctx context.Context) (done bool, err error) {
 	stream, id := c.p.name, c.reply.ID
 	lost, err := c.log.Lost(ctx, id, c.reply.Epoch)
@@ -146,7 +146,7 @@ func (c *atomicCall) confirmDuplicate(ctx context.Context) (done bool, err error
 	case err != nil:
 		return false, fmt.Errorf("cannot confirm the append to %s (a retry with the same idempotency key is safe): reading the original record %s: %w", stream, id, err)
 	case lost:
-		return false, rejectedError(stream, fmt.Errorf("%w: the idempotency key belongs to record %s, which was erased, or removed by another Redis client; use a new idempotency key to append the record again", evtlog.ErrNotArchived, id))
+		return false, rejectedError(stream, fmt.Errorf("%w: the idempotency key belongs to record %s, which has been lost or erased; use a new idempotency key to append the record again", evtlog.ErrNotArchived, id))
 	}
 	return true, nil
 }

@@ -31,6 +31,16 @@ type archiveAhead struct {
 	published, expired int
 	// erased is a key that was erased from the archive.
 	erased string
+	// otherSystem is true if Redis and the archive were initialised separately.
+	otherSystem bool
+}
+
+// initialise creates the stream, which stores the archive's identity in Redis and in the archive.
+func initialise(t *testing.T, url string, store archive.Archive) {
+	t.Helper()
+	s := open(t, url, runtime.StreamConfig{Archive: store})
+	check(t, s.Admin().Create(wait.Context(t)))
+	check(t, s.Close(wait.Context(t)))
 }
 
 func (c archiveAhead) open(t *testing.T) *runtime.Stream {
@@ -38,6 +48,10 @@ func (c archiveAhead) open(t *testing.T) *runtime.Stream {
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
 	check(t, err)
+	if c.otherSystem {
+		initialise(t, srv.URL(), archivetest.NewMemory())
+		initialise(t, startInProcessRedis(t).URL(), store)
+	}
 	var w evtid.ID
 	for _, run := range c.archived {
 		w, err = store.Append(ctx, name, w, run)
@@ -79,6 +93,7 @@ func TestEraseTrimAndDeleteRejectTheArchiveOfAnotherSystem(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			ctx := wait.Context(t)
+			c.otherSystem = true
 			s := c.open(t)
 			before, err := s.Admin().Info(ctx)
 			check(t, err)
