@@ -44,6 +44,7 @@ func TestAnAtomicAppendThatFailsHalfwayLeavesNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantIDs(t, recordIDs(page), 1, 4)
+			wantRemovalsCounted(t, l)
 		})
 	}
 }
@@ -144,4 +145,15 @@ func TestUndoRevertsRecordsIdempotencyKeysAndProducers(t *testing.T) {
 	}
 	wantOutcomes(t, w, batch(0, at(7), at(8)), Verification{}, Duplicate)
 	wantOutcomes(t, w, batch(1, at(7), at(8)), Verification{}, Written)
+	wantRemovalsCounted(t, l)
+}
+
+// wantRemovalsCounted fails if a removal would be mistaken for that of another Redis client.
+func wantRemovalsCounted(t *testing.T, l *Log) {
+	t.Helper()
+	info, infoErr := l.Info(t.Context())
+	epoch, epochErr := l.EpochInfo(t.Context())
+	if infoErr != nil || epochErr != nil || epoch.Removed != info.EntriesAdded-info.Length {
+		t.Errorf("%d removals are counted in %+v; %v, %v", epoch.Removed, info, infoErr, epochErr)
+	}
 }
