@@ -174,7 +174,7 @@ func TestEvictionReachesQuietAndClosedStreams(t *testing.T) {
 				}
 			}
 			if closed {
-				r.open(0, runtime.Commit)
+				r.open(0, runtime.Batch(1000))
 			}
 			first := r.Streams()[0]
 			want := slices.Concat(ids[0], r.append(first.Key("ada"), 1))

@@ -23,7 +23,7 @@ import (
 // reply is lost, the caller therefore knows in which epoch to look for the records.
 
 var (
-	atomicSource = source("epoch", "require_epoch", "keyindex", "atomic")
+	atomicSource = source("epoch", "require_epoch", "removed", "keyindex", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	fenceScript  = script("fence")
 )

@@ -129,7 +129,7 @@ func TestPositionsSkipNothingIfAGroupChangesBetweenPages(t *testing.T) {
 	})
 	t.Run("loss", func(t *testing.T) {
 		srv, l := pendingGroups(t, "g")
-		p := positionsDuring(t, srv, l, func() { srv.Do("DEL", l.stream.Key()) })
+		p := positionsDuring(t, srv, l, func() { srv.Do("XGROUP", "DESTROY", l.stream.Key(), "g") })
 		if len(p.Groups) != 0 || !slices.Equal(p.Lost, []string{"g"}) {
 			t.Errorf("%d groups, and %q are lost", len(p.Groups), p.Lost)
 		}

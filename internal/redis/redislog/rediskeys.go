@@ -5,8 +5,7 @@ import "github.com/evtlog/evtlog/keyspace"
 // These functions name the Redis keys of evtlog's internal state. The names are part of the stored format and must not change.
 // Package keyspace names the keys that other Redis clients need.
 
-// EpochKey returns the key of the hash that holds the epoch and the [Settings] of an archived stream,
-// and the number of entries that evtlog has removed from any stream.
+// EpochKey returns the key of the hash that holds the epoch and the [Settings] of an archived stream.
 func EpochKey(s keyspace.StreamName) string { return s.Prefix() + "epoch" }
 
 // CommittedKey returns the key of the one-entry stream whose ID is the published watermark. Readers block on it.
@@ -17,6 +16,9 @@ func UndoKey(s keyspace.StreamName) string { return s.Prefix() + "undo" }
 
 // TrimMarkKey returns the key of the one-entry stream that records how far evtlog has trimmed.
 func TrimMarkKey(s keyspace.StreamName) string { return s.Prefix() + "trimmed" }
+
+// RemovedKey returns the key of the hash that counts the entries that have left the stream.
+func RemovedKey(s keyspace.StreamName) string { return s.Prefix() + "removed" }
 
 // PositionsVersionKey returns the key of the hash that holds [GroupPositions.Version].
 func PositionsVersionKey(s keyspace.StreamName) string { return s.Prefix() + "stamp" }

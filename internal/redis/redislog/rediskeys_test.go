@@ -7,6 +7,7 @@ func TestRedisKeysKeepTheirStoredNames(t *testing.T) {
 	const s = "cm/feed"
 	for suffix, got := range map[string]string{
 		"trimmed":    TrimMarkKey(s),
+		"removed":    RemovedKey(s),
 		"stamp":      PositionsVersionKey(s),
 		"erasures":   ErasuresKey(s),
 		"began:x":    GroupStartKey(s, "x"),

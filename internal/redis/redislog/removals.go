@@ -4,17 +4,15 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/gomodule/redigo/redis"
-
 	"github.com/evtlog/evtlog/evtid"
 )
 
 // The number of entries that have left a stream is Redis's count of added entries minus the stream's
-// length. Each script that removes entries adds their number to the field "removed" of the epoch hash,
-// even if the stream has no archive. Any difference between the two numbers is therefore the work of
-// another Redis client, for example with XTRIM, MAXLEN or XDEL.
+// length. Each script that removes entries adds their number to the field "own" of [RemovedKey].
+// The rest is the work of other Redis clients, for example with XTRIM, MAXLEN or XDEL. Once evtlog has
+// dealt with such removals, it adds them to the field "others".
 
-var removalsScript = checkedScript("deliveries", "shared", "removals")
+var removalsScript = checkedScript("deliveries", "shared", "removed", "removals")
 
 // Removals describes entries that other Redis clients have removed. Redis does not know their IDs, so
 // the span can also contain records that still exist.
@@ -52,27 +50,36 @@ func (l *Log) AcceptRemovals(ctx context.Context, in State) (r Removals, err err
 	return r, err
 }
 
-// EpochInfo contains fields of the epoch hash. Unlike a [State], it does not prove that the epoch is
-// current, so it is suitable only for reports.
+// EpochInfo contains fields of the epoch hash, and the count of removals. Unlike a [State], it does not
+// prove that the epoch is current, so it is suitable only for reports.
 type EpochInfo struct {
 	// Epoch and RolledBack are described at [State].
 	Epoch      string
 	RolledBack evtid.ID
 	// Commit is that of [Settings], if HasSettings is true.
 	HasSettings, Commit bool
-	// Removed counts the entries that evtlog has removed or has accepted as removed.
-	Removed int64
+	// Removed counts the entries that evtlog has removed. accepted counts the removals of other Redis
+	// clients that evtlog has dealt with.
+	Removed, accepted int64
 }
 
-// EpochInfo reads the epoch hash without a script, so it needs no write permission.
+// EpochInfo uses no script, so it needs no write permission.
 func (l *Log) EpochInfo(ctx context.Context) (e EpochInfo, err error) {
-	cmd := command{"HMGET", EpochKey(l.stream), "epoch", "rolled_back", "archive", "commit", "removed"}
-	fields, err := query(ctx, l, "read the epoch of", cmd, redis.Values)
-	if err != nil {
-		return e, err
-	}
 	var rolledBack, identity string
-	if err := scan(fields, &e.Epoch, &rolledBack, &identity, &e.Commit, &e.Removed); err != nil {
+	err = l.with(ctx, "read the epoch of", func(s *session) error {
+		replies, err := s.pipelineAll(
+			command{"HMGET", EpochKey(l.stream), "epoch", "rolled_back", "archive", "commit"},
+			command{"HMGET", RemovedKey(l.stream), "own", "others"},
+		)
+		if err != nil {
+			return err
+		}
+		if err := scan(replies[1], &e.Removed, &e.accepted); err != nil {
+			return err
+		}
+		return scan(replies[0], &e.Epoch, &rolledBack, &identity, &e.Commit)
+	})
+	if err != nil {
 		return e, err
 	}
 	e.HasSettings = identity != ""

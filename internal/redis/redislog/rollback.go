@@ -19,8 +19,8 @@ import (
 // given epoch has ended.
 
 var (
-	divergeScript     = checkedScript("deliveries", "shared", "diverge")
-	undoScript        = checkedScript("deliveries", "shared", "undo")
+	divergeScript     = checkedScript("deliveries", "shared", "removed", "diverge")
+	undoScript        = checkedScript("deliveries", "shared", "removed", "undo")
 	restoreKeysScript = checkedScript("restore_keys")
 )
 

@@ -13,7 +13,7 @@ var scriptFiles embed.FS
 // Redis runs each script atomically. The comment at the top of each file describes its keys,
 // arguments and reply.
 var (
-	trimScript         = checkedScript("deliveries", "shared", "trim")
+	trimScript         = checkedScript("deliveries", "shared", "removed", "trim")
 	fillScript         = groupScript("fill")
 	pruneScript        = groupScript("prune")
 	deleteGroupScript  = script("delays", "delete_group")

@@ -201,7 +201,14 @@ func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	mark, err := l.Trimmed(ctx) // last, so that it covers each trim that info shows
+	epoch, err := l.EpochInfo(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	mark, err := l.Trimmed(ctx)                                       // last, so that it covers each trim that info shows
+	if info.EntriesAdded-info.Length > epoch.Removed+epoch.accepted { // another client may have trimmed beyond the mark
+		mark = evtid.Later(mark, belowOldest(info))
+	}
 	return removedOf(info, mark, published), err
 }
 

@@ -128,3 +128,23 @@ func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 		})
 	}
 }
+
+func TestRemovedIncludesAnotherClientsTrimBeyondTheMark(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	fill(t, l, 1, 9)
+	wantRemoved := func(want evtid.ID) {
+		t.Helper()
+		if removed, err := l.Removed(t.Context()); err != nil || removed != want {
+			t.Errorf("removed through %s, %v; want %s", removed, err, want)
+		}
+	}
+	for _, n := range []int{2, 6} {
+		if _, err := l.TrimThrough(t.Context(), at(n), evtid.ID{}); err != nil {
+			t.Fatal(err)
+		}
+		wantRemoved(at(n))
+		srv.Do("XTRIM", l.stream.Key(), "MINID", at(n+2).Entry())
+		wantRemoved(at(n + 2).Prev())
+	}
+}

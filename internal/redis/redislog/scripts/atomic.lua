@@ -126,7 +126,7 @@ end
 local function roll_back(failure)
   if written > 0 then
     if pcall_redis('XDEL', live, unpack(ids, 1, written)) ~= written then return 'PARTIAL' end
-    pcall_redis('HINCRBY', epoch_key, 'removed', written) -- see removals.go
+    pcall(count_removed, 'own', written)
   end
   return type(failure) == 'table' and failure.err or failure
 end

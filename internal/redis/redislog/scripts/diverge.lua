@@ -10,8 +10,7 @@ if (redis.call('GET', KEYS[2]) or '') ~= ARGV[1] then return NOT_READY end
 redis.call('HSET', epoch_key, 'epoch', ARGV[4], 'phase', 'diverged', 'rolled_back', archived)
 
 -- The stream may be a new one, so the count of its removals starts again (see removals.go).
-local info = to_map(redis.call('XINFO', 'STREAM', live))
-redis.call('HSET', epoch_key, 'removed', string.format('%.0f', info['entries-added'] - info.length))
+count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live))))
 
 -- XSETID could also lower the last ID of an empty stream.
 if less(last_id(live), archived) then redis.call('XSETID', live, archived) end

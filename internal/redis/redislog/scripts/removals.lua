@@ -6,7 +6,7 @@
 -- bound them
 local live, trimmed = KEYS[1], KEYS[2]
 local info = to_map(redis.call('XINFO', 'STREAM', live))
-local count = info['entries-added'] - info.length - (redis.call('HGET', epoch_key, 'removed') or 0)
+local count = uncounted(info)
 if count == 0 then return {0, 0, '0-0', '0-0'} end
 if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return NOT_READY end
 
@@ -26,5 +26,5 @@ if count > 0 and less(mark, new_mark) then
   for _, g in ipairs(behind) do start_lagging(live, g.catchup, g.name, g.position) end
   redis.call('XADD', trimmed, 'MAXLEN', 1, new_mark, 't', '')
 end
-redis.call('HINCRBY', epoch_key, 'removed', string.format('%.0f', count))
+count_removed('others', count)
 return {0, count, mark, through}

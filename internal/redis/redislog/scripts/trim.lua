@@ -76,6 +76,9 @@ else
   again = reply[2] > 5000
   if not again then reply[2] = reply[2] + trim_below(live, keep) end
 end
-redis.call('HINCRBY', epoch_key, 'removed', reply[2]) -- see removals.go
+count_removed('own', reply[2])
+if published == '' then -- no archiver accepts the trims of other clients, which the new mark now covers
+  count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live))))
+end
 reply[1] = again and 1 or 0
 return reply

@@ -32,7 +32,7 @@ local function delete_records(first, last)
   if #ids == 0 then return end
   for _, g in ipairs(groups) do redis.call('XACK', live, g.name, unpack(ids)) end
   redis.call('XDEL', live, unpack(ids))
-  redis.call('HINCRBY', epoch_key, 'removed', #ids) -- see removals.go
+  count_removed('own', #ids)
   reply[#reply + 1] = {ids[1], ids[#ids], #ids}
   budget = budget - #ids
 end
