@@ -182,7 +182,7 @@ func (w *workload) appendAtomically() { w.sendAtomic(w.newAtomic(), w.newAtomic(
 // sendAtomic retries the appends whose replies ask for that, at most twice.
 func (w *workload) sendAtomic(appends ...*redislog.AtomicRequest) {
 	verified := map[*redislog.AtomicRequest]redislog.Verification{}
-	for range 3 {
+	for try := 0; try < 3 && len(appends) > 0; try++ {
 		for _, a := range appends {
 			w.writer.AppendAtomic(a, verified[a], evtid.ID{})
 		}
