@@ -22,7 +22,7 @@ func (p *pair) normalize(words []string, reply any) any {
 			return p.normalize(words[3:], reply)
 		}
 		if slices.Contains(p.filesOf(words), "read_positions.lua") {
-			const groups, catchUpRows, liveRows = 5, 6, 7
+			const groups, catchUpRows, liveRows = 4, 6, 7
 			for _, group := range list(list(reply)[groups]) {
 				roundIdleTimes(list(group)[catchUpRows])
 				roundIdleTimes(list(group)[liveRows])
