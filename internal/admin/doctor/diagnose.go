@@ -203,12 +203,10 @@ func (f streamFacts) removedUnarchived() bool {
 	return !watermark.IsZero() && watermark.Less(f.info.Last) && f.lastRemoved
 }
 
-// diagnoseArchived compares the archive's watermark with the watermark and the last ID in Redis.
+// diagnoseArchived compares the archive's watermark with the last ID in Redis.
 func diagnoseArchived(f streamFacts) Diagnosis {
 	check := "archived " + f.name
 	switch {
-	case f.watermark.Less(f.publishedWatermark):
-		return failed(check, fmt.Sprintf("wrong or outdated archive: it ends at %q, but Redis reports records archived up to %s", f.watermark, f.publishedWatermark), `specify the correct archive, or run "evtlog restore"`)
 	case f.info.Last.Less(f.watermark):
 		return Diagnosis{Check: check, State: Warning, Detail: fmt.Sprintf("the stream was deleted or rolled back in Redis: it ends at %q, but the archive ends at %s", f.info.Last, f.watermark), Next: "check that new records receive higher IDs than the archived ones"}
 	case f.watermark.IsZero() && !f.info.Last.IsZero():

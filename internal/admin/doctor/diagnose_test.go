@@ -103,7 +103,6 @@ func TestDiagnoseStream(t *testing.T) {
 		"dead letters":               {streamFacts{info: info, isDeadLetterStream: true}, "stream q/s", Warning},
 		"archived":                   {streamFacts{info: info, hasArchive: true, watermark: low, publishedWatermark: low}, "archived q/s", OK},
 		"nothing archived":           {streamFacts{info: info, hasArchive: true}, "archived q/s", Warning},
-		"another archive":            {streamFacts{info: info, hasArchive: true, watermark: low, publishedWatermark: high}, "archived q/s", Failed},
 		"set back":                   {streamFacts{info: info, hasArchive: true, watermark: high, publishedWatermark: low}, "archived q/s", Warning},
 		"a group":                    {streamFacts{info: info, lags: []runtime.Lag{known}}, "group q/s/g", OK},
 		"a group of unknown lag":     {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Why: "x"}}}, "group q/s/g", Unknown},
