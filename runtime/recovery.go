@@ -25,8 +25,9 @@ func (s *Stream) newRecoverer(source *Stream) *recovery.Recoverer {
 		return recovery.New(cfg)
 	}
 	cfg.Archive, cfg.Snapshots = s.archive, s.positions
+	cfg.DoubtsArchive = s.cfg.asStored || source != nil && source.cfg.asStored
 	switch {
-	case s.cfg.keepsStored:
+	case s.cfg.asStored:
 	case s.role == writerRole:
 		cfg.Settings = new(s.ownSettings())
 	case source != nil && source.role == writerRole:

@@ -64,6 +64,7 @@ func (rt *Runtime) openAsStored(ctx context.Context, cfg StreamConfig) (*Stream,
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
+	cfg.asStored = true
 	if cfg.ReadOnly && cfg.Archive != nil { // such a stream works with any settings
 		return rt.Open(ctx, cfg)
 	}
@@ -83,7 +84,6 @@ func (s StreamConfig) withStored(stored redislog.Settings) StreamConfig {
 	if s.ReadOnly {
 		return s
 	}
-	s.keepsStored = true
 	s.IdempotencyWindow = stored.Window
 	if stored.Commit && s.Archive != nil { // without the archive, Open explains why it rejects the writer
 		s.Durability = Commit

@@ -182,7 +182,7 @@ func checkReadsThroughNodes(t *testing.T, nodes []string, w evtid.ID) {
 	if ids := strings.Fields(out); code != exitOK || len(ids) != 50 || ids[49] != w.String() {
 		t.Errorf("replay through the nodes: exit %d, %d records: %s", code, len(ids), stderr)
 	}
-	srv.Do("XGROUP", "CREATE", "emq:{q}:stream:s", "g", "$", "MKSTREAM")
+	srv.Do("XGROUP", "CREATE", "emq:{q}:stream:s", "g", "0", "MKSTREAM")
 	var moved seekView
 	decode(t, &moved, append(append([]string{"group", "seek"}, where...), "g", "--to", "end", "--dry-run")...)
 	if moved.To != w || moved.Skipped != 50 || !moved.Exact {

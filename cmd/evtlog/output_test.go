@@ -161,6 +161,7 @@ func TestOutputSchema(t *testing.T) {
 		{"archive compact", "--yes --archive " + file},
 		{"restore", "--yes --from " + backup},
 		{"erase", "q/s ada --dry-run --bucket " + t.TempDir()},
+		{"stream configure", "q/s --durability commit"},
 		{"stream trim", "q/s --keep-last 1 --yes"},
 		{"stream delete", "q/s --yes"},
 		{"archive transfer", "--to a"},

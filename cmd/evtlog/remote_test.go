@@ -174,6 +174,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"tail", "shop/orders --from 1h", s.records[0], reads},
 		{"stream list", "", "shop/orders.dead", reads},
 		{"stream info", "shop/orders", s.records[3], reads},
+		{"stream configure", "shop/orders", "5m0s", reads},
 		{"group list", "shop/orders", "audit", reads},
 		{"group info", "shop/orders mail", "mail", reads},
 		{"pending list", "shop/orders", "account is frozen", reads},

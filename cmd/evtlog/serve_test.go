@@ -166,7 +166,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	s.post(t, 0, 5)
 	wantExit(t, exitOK, "", "99", "append", "shop/orders", "--key", "ada", "--server", s.url)
 	_ = s.end(syscall.SIGTERM)
-	wantExit(t, exitOK, "6 records", "", "archive", "verify", "--data", dir)
+	wantExit(t, exitOK, "7 records", "", "archive", "verify", "--data", dir) // one record stores the settings
 	wantExit(t, exitUsage, "Use --data", "", "erase", "shop/orders", "ada", "--archive", filepath.Join(dir, "archive.db"), "--bucket", filepath.Join(dir, "history"), "--yes")
 	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
 	wantExit(t, exitUsage, "--archive", "", "archive", "compact", "--data", dir, "--archive", "other.db", "--yes")
@@ -236,8 +236,14 @@ func TestCommandsThroughServer(t *testing.T) {
 // the stream's URL, and a function that stops the server with SIGTERM.
 func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 	t.Helper()
+	return serveFeedWith(t, redis, "keep_last: 100000", more)
+}
+
+// serveFeedWith is like serveFeed, with the given settings for the stream.
+func serveFeedWith(t *testing.T, redis, settings, more string) (url string, stop func()) {
+	t.Helper()
 	public, path := redistest.FreeAddr(t), filepath.Join(t.TempDir(), "serve.yaml")
-	config := fmt.Sprintf("redis: {url: %q}\nstreams: [{name: cm/feed, keep_last: 100000}]\nhttp: {listen: %q, console: true}\nhealth: {listen: \"off\"}\n%s", redis, public, more)
+	config := fmt.Sprintf("redis: {url: %q}\nstreams: [{name: cm/feed, %s}]\nhttp: {listen: %q, console: true}\nhealth: {listen: \"off\"}\n%s", redis, settings, public, more)
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -287,7 +293,7 @@ func TestServeArchivesAQuietStreamAndTheRestAtItsStop(t *testing.T) {
 
 	// Nothing was trimmed, so readers without the archive get everything.
 	replay(63, "--from", "5m")
-	url, stop := serveFeed(t, srv.URL(), "")
+	url, stop := serveFeedWith(t, srv.URL(), "external_archive: true", "")
 	if body := bodyOf(http.Get(url)); strings.Count(body, "hello") != 63 {
 		t.Errorf("GET without the archive: %s", body)
 	}

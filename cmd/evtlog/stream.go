@@ -146,6 +146,8 @@ To change a setting, stop the stream's writers, run this command, and start the 
 with the new configuration. Readers and consumers can keep running. With the in-process
 Redis you only need to change the configuration, which replaces the stored settings.`,
 		Example: `  evtlog stream configure shop/orders --data events
+
+  # With the server stopped:
   evtlog stream configure shop/orders --data events --durability commit`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			configure.Stream = names.stream

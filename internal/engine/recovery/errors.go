@@ -20,12 +20,17 @@ type WrongArchiveError struct {
 	Watermark, Published evtid.ID
 	// OtherLog is true if the archive stores a different stream under the same name.
 	OtherLog bool
+	// Lacks, if not zero, is a record in Redis that the archive should contain but does not.
+	Lacks evtid.ID
 }
 
 // Error implements error.
 func (e *WrongArchiveError) Error() string {
 	reason := "the stream is archived elsewhere, and this archive does not contain it"
 	switch {
+	case !e.Lacks.IsZero():
+		return fmt.Sprintf("wrong archive for %s: the archive lacks record %s, which is in Redis, so it may belong to another deployment; "+
+			"use the same archive as the stream's writer, or, if you already do, start that writer first", e.Stream, e.Lacks)
 	case e.OtherLog:
 		reason = "this archive belongs to another deployment, which has a stream with the same name"
 	case e.Watermark.Less(e.Published):

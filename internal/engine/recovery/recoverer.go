@@ -58,6 +58,9 @@ type Config struct {
 	// OnlyWriter is true if no other process can use the stream, so that Settings may replace the
 	// stored settings.
 	OnlyWriter bool
+	// DoubtsArchive is true if an operator may have named the wrong archive, as for a command. If Redis
+	// has no trace of any archive, the records in Redis must then fit this one.
+	DoubtsArchive bool
 
 	// A dead-letter stream is initialised only by its first record, so a process without the archive
 	// cannot wait for it. Instead, each stream recovers its dead-letter stream first, and such a
@@ -319,8 +322,36 @@ func (r *Recoverer) checkArchive(ctx context.Context, state redislog.State, g go
 	if isOtherArchive(state, archived) || archived.watermark.Less(state.Published) {
 		return archived, wrongArchive(r.stream, state, archived)
 	}
+	if r.cfg.DoubtsArchive {
+		if err := r.checkOverlap(ctx, state, archived); err != nil {
+			return archived, err
+		}
+	}
 	r.verified.Store(new(cmp.Or(state.Settings.Archive, archived.Settings.Archive)))
 	return archived, g.checkSettings(r.stream, archived.Settings)
+}
+
+// checkOverlap protects a stream that was never archived, and therefore has no identity, from another
+// deployment's archive. A recovery would hide the stream's records up to that archive's watermark, so
+// the archive must contain the oldest of them.
+func (r *Recoverer) checkOverlap(ctx context.Context, state redislog.State, archived archiveState) error {
+	if state.Phase != redislog.Missing || state.Settings.Archive != "" || !state.Published.IsZero() {
+		return nil
+	}
+	p := procedure{Recoverer: r, archived: archived}
+	for page, err := range p.redisPages(ctx, redislog.Span{After: archived.floor.Deleted, To: archived.watermark}) {
+		if err != nil {
+			return err
+		}
+		if len(page) == 0 {
+			continue
+		}
+		for _, err := range p.archivedRecords(ctx, redislog.Span{After: page[0].ID.Prev(), To: page[0].ID}) {
+			return err
+		}
+		return &WrongArchiveError{Stream: r.stream, Watermark: archived.watermark, Lacks: page[0].ID}
+	}
+	return nil
 }
 
 // verifyIdentity reads the archive only if Redis stores an identity that has not been verified yet.

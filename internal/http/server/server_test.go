@@ -265,6 +265,7 @@ func TestReadOnlyStreamServesLaggingGroups(t *testing.T) {
 	cfg.Streams = []Stream{{Name: "a/b", ReadOnly: true}}
 	start(t, cfg)
 	cfg.Archive = Archive{}
+	cfg.Streams = []Stream{{Name: "a/b", ReadOnly: true, ExternalArchive: true}}
 	c, err := start(t, cfg).rt.Stream("a/b").Group("g").Consume(ctx, func(context.Context, evtlog.Delivery) error { return nil }, runtime.ConsumerConfig{})
 	if err != nil {
 		t.Fatal(err)
