@@ -124,7 +124,7 @@ func TestUnarchivedRecordsAreCountedAfterRestart(t *testing.T) {
 	store := s.feed.Admin().Archive()
 	s.append(50)
 	must(t, errors.Join(s.feed.ArchiveAndTrim(t.Context()), s.feed.Close(t.Context())))
-	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed"})
+	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed", ExternalArchive: true})
 	s.append(23)
 	var got totals
 	s.get("counts?stream=cm/feed", &got)

@@ -227,17 +227,6 @@ func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 	}
 }
 
-// askedArchive calls asked after each call of Watermark.
-type askedArchive struct {
-	archive.Archive
-	asked func()
-}
-
-func (a askedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
-	defer a.asked()
-	return a.Archive.Watermark(ctx, stream)
-}
-
 func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
@@ -246,11 +235,7 @@ func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 	if err := errors.Join(log.ArchiveAndTrim(t.Context()), writer.Stop(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	asked := make(chan struct{})
-	rt := startOnServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}})
-	<-asked
-	_ = rt.system.Stop(t.Context()) // waits for the empty read
-	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	rt := startOnServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: store})
 	makeUnavailable(store)
 	want := func(what string, after evtid.ID, ids []evtid.ID, wantErr error) {
 		if got, err := readIDs(t, rt.Stream("q/s"), evtlog.Window{After: after}); !errors.Is(err, wantErr) || !slices.Equal(got, ids) {

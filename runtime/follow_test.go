@@ -97,12 +97,12 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 	open := func(cfg runtime.StreamConfig) *runtime.Stream {
 		return start(t, fixture.Process{Redis: redis, Streams: []runtime.StreamConfig{cfg}}).Stream(cfg.Name)
 	}
-	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Durability: runtime.Commit, Archive: archivetest.NewMemory()})
+	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Archive: archivetest.NewMemory()})
 	appendN(t, log, 3)
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(testContext(t), evtlog.Precondition{IfLast: &evtlog.ID{}}, nil)
+	_, _, err := open(runtime.StreamConfig{Name: "q/s", ExternalArchive: true}).Key("new").AppendAtomic(testContext(t), evtlog.Precondition{IfLast: &evtlog.ID{}}, nil)
 	if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), "set StreamConfig.Archive") {
 		t.Errorf("got %v", err)
 	}
