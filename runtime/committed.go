@@ -18,13 +18,6 @@ import (
 // with each read. Preconditions and entities still read unarchived records, and wait for the archive
 // before they reveal one.
 
-// hidesUnarchived reports whether the user has opened the stream with Commit durability. A
-// dead-letter stream has that durability only so that it is archived promptly: its appends do not
-// wait, and it may lack an archive.
-func (s *Stream) hidesUnarchived() bool {
-	return s.cfg.Durability == Commit && s.role != deadLetterRole
-}
-
 // isVisible reports whether users may see a record that was read from Redis in the epoch of state.
 func isVisible(id evtid.ID, state redislog.State) bool {
 	return !state.Settings.Commit || !state.Published.Less(id)
@@ -53,9 +46,9 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 }
 
 // publisherArchiveWait returns the function with which the publisher waits for the archive, or nil
-// without Commit durability.
+// if appends do not wait. A dead-letter stream has Commit durability only to be archived promptly.
 func (s *Stream) publisherArchiveWait() func(context.Context, evtid.ID) error {
-	if !s.hidesUnarchived() {
+	if s.cfg.Durability != Commit || s.role == deadLetterRole {
 		return nil
 	}
 	return func(ctx context.Context, id evtid.ID) error { return s.confirm(ctx, id, nil) }

@@ -205,6 +205,38 @@ func TestLiveReaderResetsAfterServerChange(t *testing.T) {
 	}
 }
 
+// Records 2 and 3 are appended, and record 2 is committed. Then a recovery finds that the archive has
+// record 4 instead of record 3, which stays in Redis below the new watermark.
+func TestLiveReaderBuffersOnlyRecordsCommittedInItsEpoch(t *testing.T) {
+	t.Parallel()
+	s, write := liveReaderAtOne(t, redistest.Start(t))
+	ctx := t.Context()
+	publish := func(n uint64, newEpoch bool) {
+		t.Helper()
+		state, err := s.redis.State(ctx)
+		if err == nil && newEpoch {
+			state, err = s.redis.BeginEpoch(ctx, state, redislog.Diverged)
+		}
+		err = errors.Join(err,
+			s.redis.FinishRecovery(ctx, state, nthID(n), redislog.Settings{Archive: "a", Commit: true}),
+			s.read(ctx, redislog.Watched{Committed: true, After: nthID(n).Entry()}))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	publish(1, true)
+	write(2)
+	write(3)
+	publish(2, false)
+	if v := s.viewAfter(nthID(1)); len(v.records) != 1 || v.top != nthID(2) {
+		t.Errorf("above 1 the live reader has %d records, up to %s; want only record 2", len(v.records), v.top)
+	}
+	publish(4, true)
+	if v := s.viewAfter(nthID(2)); v.covered || v.top != nthID(4) {
+		t.Errorf("above 2 the live reader has %d records, up to %s; want none", len(v.records), v.top)
+	}
+}
+
 // startWithStream starts a Redis server and a runtime, and opens s as q/s.
 func startWithStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
