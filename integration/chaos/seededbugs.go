@@ -42,8 +42,8 @@ var sourceBugs = map[string]sourceBug{
 		}
 		return TEXT
 	}()`},
-	// Atomic appends ignore the epoch, and so trust the key index of a Redis that has lost records.
-	"unchecked-append": {noForks, "internal/redis/redislog/scripts.go", "b.WriteString(line)", `if ON && names[len(names)-1] == "atomic" && strings.HasPrefix(line, "local has_epoch") {
+	// Atomic appends ignore the epoch, and so trust a Redis that has lost their idempotency keys.
+	"unchecked-append": {oneID, "internal/redis/redislog/scripts.go", "b.WriteString(line)", `if ON && names[len(names)-1] == "atomic" && strings.HasPrefix(line, "local has_epoch") {
 		line = "local has_epoch = phase == 'ready'\n"
 	}
 	TEXT`},

@@ -26,7 +26,8 @@ func TestSeededBugsAreFound(t *testing.T) {
 	}{
 		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}, withFile},
 		{"late", arrivingLate, []string{"no-fence", "no-gap-check", "long-trim"}, withFile},
-		{"losses", forgetting, []string{"unchecked-append", "no-report"}, withFile},
+		{"losses", forgetting, []string{"no-report"}, withFile},
+		{"unchecked", losingUnseen, []string{"unchecked-append"}, withFile},
 		{"epoch", forgetting, []string{"no-server-check"}, withCommit},
 		{"commit", slowAcrossWipe, []string{"no-hold", "no-wait"}, withCommit},
 		{"hold", slowAcrossWipe, []string{"stale-hold", "no-undo"}, withCommit},
