@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -96,17 +97,25 @@ func (s *runner) postpone(ctx context.Context, interval time.Duration, word, oth
 	}
 }
 
-// forgetArchived restarts Redis with older files, and gives the recovery lease of keyedStream to a
-// dead process. Writers, readers and groups therefore find the older data before it is recovered.
+// forgetArchived restarts Redis with older files while the processes with the archive are frozen.
+// The other processes therefore find the older data before it is recovered. For keyedStream, all
+// processes do, because a dead process holds its recovery lease.
 func forgetArchived(ctx context.Context, s *runner, e *entry) error {
-	if err := s.rollBackRedis(e, func() { pause(ctx, 2*time.Second) }); err != nil {
+	if err := s.rollBackRedis(e, func() { pause(ctx, 4*time.Second) }); err != nil {
 		return err
+	}
+	var frozen sync.WaitGroup
+	defer frozen.Wait()
+	for _, w := range s.workers {
+		if w.job.Archive != "" {
+			frozen.Go(func() { w.freeze(ctx, 2*time.Second) })
+		}
 	}
 	return s.restartRedis(ctx, func(ctx context.Context) error {
 		if err := s.redis.up(ctx); err != nil {
 			return err
 		}
-		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), redislog.RecoveryLease), "a dead process", "PX", 2000)
+		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), redislog.RecoveryLease), "a dead process", "PX", 3000)
 		return err
 	})
 }

@@ -49,9 +49,14 @@ var sourceBugs = map[string]sourceBug{
 	TEXT`},
 	// The epoch check ignores the replication ID, and so misses a restart or a failover.
 	"no-server-check": {keptPositions, "internal/redis/redislog/scripts.go", "return b.String()", `if ON {
-		return strings.Replace(b.String(), "stored[2] ~= replication_id()", "false", 1)
+		return strings.Replace(b.String(), "master_replid:", "no_such_field:", 1)
 	}
 	TEXT`},
+	// The epoch check ignores the marker group, and so misses a deletion of the stream's key.
+	"no-marker-check": {everyGroup, "internal/redis/redislog/scripts.go", "for line := range strings.Lines(string(text)) {", `TEXT
+	if ON {
+		line = strings.Replace(line, " or not has_marker()", "", 1)
+	}`},
 	// With Commit, a reader does not hold a record until it is archived.
 	"no-hold": {committedReads, "internal/engine/recovery/decide.go", "now.Published.Less(id)", "!ON && TEXT"},
 	// A held record is released when the watermark of another epoch passes it.
