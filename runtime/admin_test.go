@@ -123,10 +123,10 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 		want string
 	}{
 		{StreamConfig{ReadOnly: true, Archive: store}, errArchiveUnavailable.Error()},
-		{StreamConfig{ReadOnly: true, Archive: older}, "an archive that this process does not use"},
+		{StreamConfig{ReadOnly: true, Archive: older}, "this archive is outdated"},
 		{StreamConfig{ReadOnly: true, Archive: archivetest.NewMemory()}, "this archive contains no records of the stream"},
-		{StreamConfig{ReadOnly: true}, "open it with the archive that its writer uses"},
-		{StreamConfig{}, "an archive that this process does not use"},
+		{StreamConfig{ReadOnly: true, ExternalArchive: true}, "open it with the archive that its writer uses"},
+		{StreamConfig{ExternalArchive: true}, "an archive that this process does not use"},
 	} {
 		s := startOnServer(t, srv, c.cfg).Stream("q/s")
 		if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), c.want) {
@@ -151,7 +151,7 @@ func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := startOnServer(t, srv, StreamConfig{ReadOnly: true, Archive: other}).Stream("q/s")
-	if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), "lacks "+ids[2].String()) {
+	if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), "lacks record "+ids[0].String()) {
 		t.Errorf("%d records removed, %v", n, err)
 	}
 	wantLength(t, s, 3)

@@ -45,6 +45,9 @@ func (s *Stream) trim(ctx context.Context, keep evtlog.Keep) (int64, error) {
 	if err := s.checkMayTrim(ctx); err != nil {
 		return 0, err
 	}
+	if err := s.Admin().CheckArchive(ctx); err != nil {
+		return 0, err
+	}
 	through, err := retention.TrimPoint(ctx, s.redis, keep)
 	if err != nil {
 		return 0, err

@@ -290,7 +290,7 @@ func TestRetryRejectsErasedDeadLetter(t *testing.T) {
 	}
 	must(s.orders.Erase(s.ctx, "k1"))
 	s.wantError(g.Retry(s.ctx, letters[s.want[1].ID]), "was erased")
-	withoutArchive := must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, ReadOnly: true}))
+	withoutArchive := must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, ReadOnly: true, ExternalArchive: true}))
 	s.wantError(withoutArchive.Group("mail").Retry(s.ctx, letters[s.want[1].ID]), "archive")
 	check(g.Retry(s.ctx, letters[s.want[0].ID], letters[s.want[2].ID])) // from the bucket, and from Redis
 	s.forget(func(r evtlog.Record) bool { return r.Key() == "k1" })
@@ -311,7 +311,7 @@ func TestDeleteReachesEveryTier(t *testing.T) {
 	s.consume("mail", "k3")
 	check(s.orders.Close(s.ctx))
 	for text, a := range map[string]archive.Archive{"an archive that this process does not use": nil, "no bucket is configured": s.local} {
-		s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
+		s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ExternalArchive: a == nil, ReadOnly: true})).Delete(s.ctx), text)
 	}
 	s.redis.Do("SET", redislog.LeaseKey(s.orders.Name(), "archive"), "another process")
 	s.wantError(s.orders.Delete(s.ctx), "another process is archiving")

@@ -194,6 +194,20 @@ func (r *Recoverer) Verify(ctx context.Context) error {
 	return err
 }
 
+// VerifyForRemoval checks the archive as [Recoverer.Verify] would with [Config.DoubtsArchive], and
+// ignores the settings.
+func (r *Recoverer) VerifyForRemoval(ctx context.Context) error {
+	state, err := r.log.State(ctx)
+	if err != nil {
+		return err
+	}
+	archived, err := r.checkArchive(ctx, state, goal{})
+	if err != nil {
+		return err
+	}
+	return r.checkOverlap(ctx, state, archived)
+}
+
 // VerifyInRedis is the part of [Recoverer.Verify] that works while the archive is unavailable. It
 // compares the settings with their copy in Redis, if the stream is ready.
 func (r *Recoverer) VerifyInRedis(ctx context.Context) error {
