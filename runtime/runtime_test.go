@@ -630,7 +630,7 @@ func TestHealthRecoversWhileGroupStillLags(t *testing.T) {
 	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("unavailable") })
 	var degraded atomic.Bool
 	rt := start(t, fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: testStream, Archive: store, Durability: runtime.Commit}},
 		Observer: func(e notice.Notice) {
 			if s, ok := e.(notice.StateChanged); ok && s.Component == "stream/q/s/catchup" && s.State == notice.Degraded {
 				degraded.Store(true)
