@@ -286,7 +286,7 @@ func TestSnapshotsMoveToTheUsersRedis(t *testing.T) {
 	dir, redis := dirWithSnapshot(t), redistest.Start(t)
 	for _, replayed := range []int64{1000, 0} {
 		var c counters
-		c.rt, c.stream = start(t, dir, config(t, redis.URL()))
+		c.rt, c.stream = startWith(t, dir, config(t, redis.URL()), runtime.StreamConfig{Name: stream, Durability: runtime.Commit, IdempotencyWindow: time.Millisecond})
 		// Redis accepts a snapshot only if the stream exists, and the archiver's first cycle creates it.
 		check(t, c.stream.ArchiveAndTrim(wait.Context(t)))
 		check(t, c.startEntities(wait.Context(t)))
