@@ -1,0 +1,94 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// contents describes what recovery could change in Redis.
+func contents(server *redistest.Server) string {
+	return fmt.Sprint(
+		server.List("HMGET", redislog.EpochKey(payments), "epoch", "server", "phase", "archive", "commit", "window"),
+		server.Do("GET", payments.Archived()), server.Do("XLEN", payments.Key()), server.Do("XLEN", redislog.TrimMarkKey(payments)),
+	)
+}
+
+// deployment returns a stopped system whose stream has Commit durability and one record.
+func deployment(t *testing.T) (*redistest.Server, archive.Archive) {
+	server, store := redistest.Start(t), evtlogtest.NewArchive()
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})
+	p.pay("first")
+	check(t, p.rt.Stop(wait.Context(t)))
+	return server, store
+}
+
+func TestWrongArchiveChangesNothing(t *testing.T) {
+	t.Parallel()
+	server, _ := deployment(t)
+	_, other := deployment(t) // its watermark is higher, as if Redis had lost records
+	server.Do("HSET", redislog.EpochKey(payments), "server", "before a restart")
+	before := contents(server)
+	expect := func(what string, err error) {
+		t.Helper()
+		if !errors.As(err, new(*recovery.WrongArchiveError)) {
+			t.Errorf("%s returned %v, want a wrong archive", what, err)
+		}
+	}
+	expect("Open", startRuntime(t, runtime.Redis{URL: server.URL()}).open(runtime.StreamConfig{Archive: other, Durability: runtime.Commit}))
+	for _, store := range []archive.Archive{other, evtlogtest.NewArchive()} {
+		p := start(t, server.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
+		_, err := p.Last(wait.Context(t))
+		expect("Last", err)
+		expect("Delete", p.Delete(wait.Context(t)))
+	}
+	if after := contents(server); after != before {
+		t.Errorf("Redis changed from %s to %s", before, after)
+	}
+}
+
+func TestOpenRejectsOtherSettings(t *testing.T) {
+	t.Parallel()
+	server, store := deployment(t)
+	p := startRuntime(t, runtime.Redis{URL: server.URL()})
+	expect := func(field string, cfg runtime.StreamConfig) {
+		t.Helper()
+		before := contents(server)
+		err := p.open(cfg)
+		if invalid, ok := errors.AsType[*evtlog.ConfigError](err); !ok || invalid.Field != field {
+			t.Errorf("got %v, want an error about %s", err, field)
+		}
+		if after := contents(server); after != before {
+			t.Errorf("Redis changed from %s to %s", before, after)
+		}
+	}
+	expect("Archive", runtime.StreamConfig{ReadOnly: true})
+	expect("Archive", runtime.StreamConfig{ExternalArchive: true})
+	for range 2 { // the second time, only the archive knows the settings
+		expect("Durability", runtime.StreamConfig{Archive: store})
+		expect("IdempotencyWindow", runtime.StreamConfig{Archive: store, Durability: runtime.Commit, IdempotencyWindow: time.Hour})
+		server.Do("FLUSHALL")
+	}
+}
+
+func TestOpeningAndReadingABlankStreamWritesNothing(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t)
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit})
+	p.expectLog()
+	check(t, p.ArchiveAndTrim(wait.Context(t)))
+	check(t, p.rt.Stop(wait.Context(t)))
+	if keys := server.List("KEYS", payments.Key()+"*"); len(keys) > 0 {
+		t.Errorf("Redis contains %v", keys)
+	}
+}
