@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"github.com/tetratelabs/wazero"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -68,8 +70,10 @@ func (s *shop) rows() (n int) {
 }
 
 // start starts a process with the stream.
-func (s *shop) start() (*runtime.Runtime, *runtime.Stream) {
-	rt := must(runtime.Start(wait.Context(s.t), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Archive: s.archive}))
+func (s *shop) start() (*runtime.Runtime, *runtime.Stream) { return s.startWith(s.archive) }
+
+func (s *shop) startWith(store archive.Archive) (*runtime.Runtime, *runtime.Stream) {
+	rt := must(runtime.Start(wait.Context(s.t), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Archive: store}))
 	s.t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	return rt, must(rt.Open(wait.Context(s.t), runtime.StreamConfig{Name: "shop/orders"}))
 }
@@ -164,6 +168,8 @@ func TestInterruptedRelaySendsNoRowTwice(t *testing.T) {
 func TestRelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
+	first, stream := s.start()
+	must(0, stream.Admin().Create(wait.Context(t))) // a new stream needs the archive once
 	s.archive.SetHook(func(_ context.Context, step archivetest.Step) error {
 		if step == archivetest.BeforeAppend {
 			return errors.New("the disk is full")
@@ -171,7 +177,6 @@ func TestRelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
 		return nil
 	})
 	s.insert(1, 5)
-	first, stream := s.start()
 	must(0, relayBatch(wait.Context(t), s.db, stream))
 	_ = first.Stop(wait.Context(t)) // it cannot archive
 
@@ -185,5 +190,37 @@ func TestRelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
 	s.redis.Do("FLUSHALL")
 	s.archive.SetHook(nil)
 	_, stream = s.startRelay()
+	s.wantEachOnce(stream, 5)
+}
+
+// slowArchive delays the appends to shop/orders until release is closed, even if their caller gives up.
+type slowArchive struct {
+	archive.Archive
+	entered func()
+	release chan struct{}
+}
+
+func (a slowArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
+	if stream == "shop/orders" {
+		a.entered()
+		<-a.release
+	}
+	return a.Archive.Append(context.WithoutCancel(ctx), stream, prev, records)
+}
+
+func TestRelayStoresABatchOnceIfRedisLosesItDuringArchiving(t *testing.T) {
+	t.Parallel()
+	s, entered := newShop(t), make(chan struct{})
+	slow := slowArchive{Archive: s.archive, entered: sync.OnceFunc(func() { close(entered) }), release: make(chan struct{})}
+	release := sync.OnceFunc(func() { close(slow.release) })
+	defer release()
+	rt, stream := s.startWith(slow)
+	s.insert(1, 5)
+	must(0, relayBatch(wait.Context(t), s.db, stream))
+	wait.Receive(t, "the archiving of the batch", entered)
+	s.redis.Do("FLUSHALL")
+	must(0, relayBatch(wait.Context(t), s.db, stream)) // finds an empty stream, and appends the rows again
+	release()
+	must(0, rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, s.db, stream) }))
 	s.wantEachOnce(stream, 5)
 }
