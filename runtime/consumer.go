@@ -27,15 +27,15 @@ type Consumer struct {
 // only this call; the consumer runs until [Consumer.Stop] is called or the stream is closed. An
 // invalid configuration returns an [*evtlog.ConfigError].
 //
-// You can consume a read-only stream without its archive. Trimmed records are then fetched by any
-// other process that writes or consumes the stream with the archive.
+// You can consume a stream without its archive; see [StreamConfig.ExternalArchive]. Trimmed records
+// are then fetched by any other process that writes or consumes the stream with the archive.
 //
 // If Redis is new or has restarted, the consumer of an archived stream joins only after a process with
 // the archive has recovered the stream, because the group's position may have to be restored.
 //
-// With [Commit] durability, creating a group with [evtlog.FromNew] waits until the skipped records
-// are archived, so that a subsequent read returns them. After six seconds, Consume logs a warning
-// and stops waiting.
+// With [Commit] durability, the handler receives a record only after it is archived. Creating a group
+// with [evtlog.FromNew] waits until the skipped records are archived, so that a subsequent read
+// returns them. After six seconds, Consume logs a warning and stops waiting.
 //
 // If the stream has never had a record, its name may be misspelt, so a warning is logged:
 // immediately for a read-only stream, and otherwise after 30 seconds.

@@ -31,6 +31,9 @@ import (
 // records are in a bucket that the archive was not configured with. A temporary outage of the
 // archive or the bucket does not make Open fail.
 //
+// Open also returns a ConfigError if a writer disagrees with the stream's stored [Settings], or if
+// an archived stream has neither an archive nor [StreamConfig.ExternalArchive].
+//
 // In a data directory, Open waits if an operator's command is appending to the stream or deleting
 // it.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {

@@ -34,8 +34,11 @@ func (a Admin) Settings(ctx context.Context) (Settings, error) {
 // IdempotencyWindow means the default of five minutes.
 //
 // Stop the stream's writers, call ChangeSettings on a stream that was opened with ReadOnly and the
-// archive, and then start the writers with the new configuration. Readers and consumers can keep
-// running. A writer that still uses the old settings stops archiving, and reports the mismatch.
+// archive, and then start the writers with the new configuration. A writer that still uses the old
+// settings stops archiving, and reports the mismatch.
+//
+// Readers can keep running. After enabling Commit, restart the consumers before the writers, because
+// a running consumer can take a minute or more to notice, and receives unarchived records meanwhile.
 func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 	s := a.stream
 	switch {

@@ -442,7 +442,7 @@ func TestWatcherPassesForeignEntries(t *testing.T) {
 	}
 }
 
-// Redis 7.0 ends a wait with an empty list if the new entry has left the stream at once, as in a rewind.
+// Redis 7.0 ends a wait with an empty list if the new entry has left the stream immediately.
 func TestWatcherAcceptsAnEntryThatIsGone(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
