@@ -326,9 +326,13 @@ func (d *Detector) anyMissing(ctx context.Context, known []evtid.ID) (bool, erro
 // and reports the gap around each missing record. newest is the newest ID that is known to have
 // been in Redis.
 func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.ID) (lost bool, err error) {
+	restarts := d.stream.Restarts()
 	near, err := d.readNeighbourhood(ctx, ids)
 	if err != nil {
 		return false, err
+	}
+	if d.stream.Restarts() != restarts { // the survivors in the first pages may be lost by now
+		return d.reportLost(ctx, ids, newest)
 	}
 	for _, id := range slices.Backward(ids) {
 		if d.isReported(id) {

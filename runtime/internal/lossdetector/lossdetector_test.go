@@ -775,3 +775,35 @@ func TestCommitStreamIsNotChecked(t *testing.T) {
 		t.Errorf("reported %+v", w.lost)
 	}
 }
+
+// pagedLog calls beforePage before it reads each page.
+type pagedLog struct {
+	stubbedLog
+	beforePage func(after evtid.ID)
+}
+
+func (p pagedLog) Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
+	p.beforePage(after)
+	return p.stubbedLog.Page(ctx, after, to, n)
+}
+
+func TestAFailoverDuringTheSearchHidesNoLoss(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	failOverOnce := func(after evtid.ID) {
+		if w.detector.Postponed() && w.failovers == 0 && w.records[9].ID.Less(after) {
+			w.server.Do("DEL", feed.Key())
+			w.write(0, 10)
+			w.failovers++
+		}
+	}
+	w.detector = lossdetector.New(feed, pagedLog{stubbedLog{w.log, w}, failOverOnce}, w.arch, w.observe)
+	w.check()
+	w.write(10, 25)
+	w.detector.Committed(w.records[29].ID) // this record is missing, which starts the search
+	w.check()
+	w.check()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID {
+		t.Errorf("reported %+v; want one loss after %s", w.lost, w.records[9].ID)
+	}
+}
