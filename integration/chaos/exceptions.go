@@ -26,7 +26,10 @@ func (f *facts) findExceptionCauses() []entry {
 	}
 	causes := slices.Clone(f.faults)
 	for _, report := range f.losses {
-		if loss, found := f.causeOfRollback(report); found && report.reportsUndone() {
+		if !report.reportsUndone() {
+			continue
+		}
+		for _, loss := range f.causesOfRollback(report) {
 			causes = append(causes, entry{Since: loss.Since, Began: loss.Began, Ended: report.Ended, To: report.To})
 		}
 	}

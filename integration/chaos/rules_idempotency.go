@@ -83,7 +83,7 @@ func duplicatesWriteNothing(f *facts) (found []violation) {
 		writes := f.writesOf(calls)
 		for n, w := range writes {
 			v := violation{id: w.ID, body: w.IdempotencyKey, at: w.Ended}
-			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.wasLost(other) && !f.wasLost(w) })
+			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.mayReplace(w, other) && !f.mayReplace(other, w) })
 			switch {
 			case other >= 0:
 				v.text = "the same idempotency key has the id " + writes[other].ID.Entry()
@@ -98,8 +98,13 @@ func duplicatesWriteNothing(f *facts) (found []violation) {
 	return found
 }
 
-// wasLost reports whether a fault has taken a provisional record, which frees its idempotency key.
-func (f *facts) wasLost(write entry) bool { return f.bodyByID[write.ID] == "" && f.mayBeLost(write) }
+// mayReplace reports whether two writes may share an idempotency key, because a fault has taken the
+// provisional record of gone. That write must not have ignored a record that was already archived.
+func (f *facts) mayReplace(other, gone entry) bool {
+	kept := record{ID: other.ID, Body: f.bodyByID[other.ID]}
+	ignoresArchived := kept.Body != "" && f.archivedBefore(kept.ID, gone.Began) && !f.mayMiss(kept, gone)
+	return f.bodyByID[gone.ID] == "" && f.mayBeLost(gone) && !ignoresArchived
+}
 
 // duplicatesAreReported checks that each ID has one call that wrote it, and that all other calls
 // say that they are duplicates. The reply of Resolve does not say which it was.

@@ -114,6 +114,7 @@ func (s *scene) play(steps string) {
 			"delete":  func() { s.add(entry{What: faulted, Reply: deleting, Since: everything}) },
 			"trim1":   trim(0), "trim2": trim(1),
 			"wait":  func() { s.clock = s.clock.Add(expiry) },
+			"gone2": func() { s.log = s.log[:1] },
 			"gone1": func() { s.log = s.log[1:] },
 
 			"archive1": about(marked, 0), "archive2": about(marked, 1), "lost1": about(lost, 0),
@@ -143,6 +144,7 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keptPause, keyedStream, "append pause paused1-without-archive", "append pause wait flush paused1-without-archive"},
 		{keyOrder, keyedStream, "append flush append handle2 handle1", "append archive1 flush append handle2 handle1"},
 		{keyOrder, keyedStream, "append append trim2 handle2", "append append positions1 trim2 handle2"},
+		{oneID, keyedStream, "once flush once flush gone2", "once archive1 flush once flush gone2"},
 		{oneID, keyedStream, "once repeat1", "once once"},
 		{oneID, keyedStream, "once archive1 flush repeat1", "once archive1 flush once"},
 		{trueDuplicates, keyedStream, "once repeat1", "once repeat1-as-first"},

@@ -117,14 +117,12 @@ func (f *facts) forgotten(first, again entry) bool {
 // rolledBackOver reports whether a recovery with a cause has moved the group back between two deliveries.
 func (f *facts) rolledBackOver(first, again entry) bool {
 	return slices.ContainsFunc(f.rollbacks, func(r entry) bool {
-		_, hasCause := f.causeOfRollback(r)
-		return hasCause && first.Began < r.Ended+afterEffects && r.Began < again.Ended
+		return first.Began < r.Ended+afterEffects && r.Began < again.Ended && len(f.causesOfRollback(r)) > 0
 	})
 }
 
-// causeOfRollback returns the data loss that explains the notice of a rollback. A slow archive write
-// causes a second rollback some time after the loss.
-func (f *facts) causeOfRollback(notice entry) (loss entry, ok bool) {
-	loss, ok = f.lastLoss(notice.Ended)
-	return loss, ok && f.soonAfter(loss, notice)
+// causesOfRollback returns the data losses that can explain the notice of a rollback. A slow archive
+// write causes a second rollback some time after the loss, possibly during the next fault.
+func (f *facts) causesOfRollback(notice entry) []entry {
+	return slices.DeleteFunc(slices.Clone(f.dataLosses), func(loss entry) bool { return !f.soonAfter(loss, notice) })
 }

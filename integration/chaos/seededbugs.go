@@ -48,7 +48,7 @@ var sourceBugs = map[string]sourceBug{
 	}
 	TEXT`},
 	// The epoch check ignores the replication ID, and so misses a restart or a failover.
-	"no-server-check": {keptPositions, "internal/redis/redislog/scripts.go", "return b.String()", `if ON {
+	"no-server-check": {oneID, "internal/redis/redislog/scripts.go", "return b.String()", `if ON {
 		return strings.Replace(b.String(), "master_replid:", "no_such_field:", 1)
 	}
 	TEXT`},
