@@ -30,7 +30,7 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 	}
 	name := log.Stream()
 	list := []Diagnosis{
-		{Check: "adds", State: OK, Detail: fmt.Sprintf("evtlog adds the Redis keys %s*, %s* and {emq}:*, and leaves producers, records and groups unchanged", name.Prefix(), name.Dead().Key())},
+		{Check: "adds", State: OK, Detail: fmt.Sprintf("evtlog adds the Redis keys %s*, %s* and {emq}:*, and the empty group evtlog:epoch, and leaves your producers, records and groups unchanged", name.Prefix(), name.Dead().Key())},
 		{Check: "trims", State: OK, Detail: "evtlog trims only for retention, expiry or erasure, after which other Redis clients cannot read the trimmed records"},
 	}
 	for _, g := range groups {
