@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,7 +87,10 @@ func (g *Group) use(ctx context.Context, commands func(*redislog.Group) error) e
 	return g.stream.withGroups(ctx, func() error {
 		err := commands(g.stream.redis.Group(g.name))
 		if errors.Is(err, evtlog.ErrNoGroup) {
-			return cmp.Or(g.restore(ctx), err) // a restore begins a new epoch, so the commands run again
+			// A restore begins a new epoch, so the commands run again.
+			if err := g.restore(ctx); err != nil {
+				return err
+			}
 		}
 		return err
 	})

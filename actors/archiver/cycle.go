@@ -1,7 +1,6 @@
 package archiver
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +66,10 @@ func (w *worker) holdLease(ctx context.Context) error {
 		return nil
 	}
 	w.inSync = false
-	return cmp.Or(err, evtlog.ErrStandby)
+	if err != nil {
+		return err
+	}
+	return evtlog.ErrStandby
 }
 
 // releaseLease gives up the lease. Another process may then advance the watermark.

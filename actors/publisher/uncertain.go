@@ -1,7 +1,6 @@
 package publisher
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +58,10 @@ func (p *Publisher) lookUp(ctx context.Context, id evtid.ID) (verdict, error) {
 	sent := sentAppend{id: id, matches: func(evtlog.Record) bool { return true }}
 	q := inquiry{p: p, appends: []sentAppend{sent}, lookUp: c.Lookup, timeout: resolveTimeout}
 	if err := q.gather(ctx); err != nil {
-		return 0, cmp.Or(context.Cause(ctx), err)
+		if ctx.Err() != nil {
+			return 0, context.Cause(ctx)
+		}
+		return 0, err
 	}
 	return q.verdict(ctx, 0)
 }

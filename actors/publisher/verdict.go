@@ -1,7 +1,6 @@
 package publisher
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -185,7 +184,10 @@ func (q *inquiry) verdict(ctx context.Context, i int) (verdict, error) {
 	}
 	switch v := decide(e); v {
 	case askArchive, awaitWatermark:
-		return v, cmp.Or(q.archiveErr, errUnproven)
+		if q.archiveErr != nil {
+			return v, q.archiveErr
+		}
+		return v, errUnproven
 	case unknowable:
 		return v, errTrimmed
 	default:

@@ -48,7 +48,14 @@ func TestMarkerDoesNotKeepAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
 	server, entries := adoptedStream(t)
 	if strings.Contains(server.Do("XACKDEL"), "unknown command") {
-		t.Skip("this server does not have the option ACKED, which Redis 8.2 introduced")
+		// ACKED needs Redis 8.2. It removes an entry that no group has pending or has yet to read.
+		const entriesOfMarker = `
+			redis.call('XREADGROUP', 'GROUP', ARGV[1], 'c', 'STREAMS', 'orders', '>')
+			return redis.call('XPENDING', 'orders', ARGV[1])[1]`
+		if n := server.Do("EVAL", entriesOfMarker, "0", redislog.MarkerGroup); n != ":0" {
+			t.Errorf("the marker has %s unread or pending entries, want none", n)
+		}
+		return
 	}
 	server.Do("XACKDEL", "orders", "theirs", "ACKED", "IDS", "1", entries[0])
 	if length := server.Do("XLEN", "orders"); length != ":2" {

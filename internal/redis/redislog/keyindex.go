@@ -2,7 +2,6 @@ package redislog
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -211,7 +210,10 @@ func (p *indexPage) receiveScript(s *session, key string, check *trailingCheck) 
 	}
 	scriptErr := s.Scan(func(in *redisconn.Scanner) { p.scan(in, key) })
 	checkErr := check.receive(s.Receive()) // read every reply, even after an error
-	return cmp.Or(scriptErr, checkErr)
+	if scriptErr != nil {
+		return scriptErr
+	}
+	return checkErr
 }
 
 // scan scans the reply of keyread.lua.
@@ -298,8 +300,11 @@ func (p *indexPage) readSingly(s *session, stream string, check *trailingCheck) 
 		s.send(check.command())
 		readErr := p.receiveRecords(s, count)
 		checkErr := check.receive(s.Receive())
-		if err := cmp.Or(readErr, checkErr); err != nil {
-			return err
+		if readErr != nil {
+			return readErr
+		}
+		if checkErr != nil {
+			return checkErr
 		}
 	}
 	return nil
