@@ -22,10 +22,12 @@ func (s *Stream) newRecoverer(source *Stream) *recovery.Recoverer {
 		if source != nil {
 			cfg.Source = source.recovery
 		}
+		if s.role == writerRole && !s.cfg.asStored {
+			cfg.Settings = new(s.ownSettings())
+		}
 		return recovery.New(cfg)
 	}
 	cfg.Archive, cfg.Snapshots = s.archive, s.positions
-	cfg.DoubtsArchive = s.cfg.asStored || source != nil && source.cfg.asStored
 	switch {
 	case s.cfg.asStored:
 	case s.role == writerRole:
@@ -98,6 +100,9 @@ func (s *Stream) checkWithoutArchive(ctx context.Context) error {
 func (s *Stream) prepareAppend(ctx context.Context, what string) error {
 	if err := s.checkWritable(what); err != nil {
 		return err
+	}
+	if err := s.recovery.SettingsErr(); err != nil {
+		return &evtlog.RejectedError{Stream: s.name, Err: err}
 	}
 	for attempt := 0; s.cfg.Durability == Commit && !s.settingsStored.Load() && s.ended.Err() == nil; attempt++ {
 		_, err := s.recovery.Await(ctx)

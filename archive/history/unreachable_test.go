@@ -56,7 +56,7 @@ func (s *system) skipBucketCheck() {
 
 func (s *system) openUnchecked(a archive.Archive) {
 	s.skipBucketCheck()
-	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a}))
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ExternalArchive: a == nil}))
 }
 
 // Every way of reading must fail for a record that the process cannot reach. It must not report a

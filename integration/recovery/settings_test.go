@@ -3,6 +3,7 @@ package recovery
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -90,5 +91,49 @@ func TestOpeningAndReadingABlankStreamWritesNothing(t *testing.T) {
 	check(t, p.rt.Stop(wait.Context(t)))
 	if keys := server.List("KEYS", payments.Key()+"*"); len(keys) > 0 {
 		t.Errorf("Redis contains %v", keys)
+	}
+}
+
+func TestWriterWithoutTheArchiveStopsOnceCommitIsStored(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t)
+	early := start(t, server.URL(), runtime.StreamConfig{ExternalArchive: true})
+	start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit}).pay("first")
+	wait.For(t, "the writer to report the mismatch", func() bool {
+		return slices.ContainsFunc(early.rt.Health().Components, func(c runtime.Component) bool { return recovery.IsMismatch(c.Err) })
+	})
+	if _, err := early.Append(wait.Context(t), evtlog.F("data", "1")); !errors.As(err, new(*evtlog.ConfigError)) {
+		t.Errorf("Append returned %v, want an error about the durability", err)
+	}
+}
+
+// An archive that was restored from a bucket has no settings, so a reader recovers the stream without
+// knowing the idempotency window.
+func TestFirstWriterRestoresTheKeysThatAReaderSkipped(t *testing.T) {
+	t.Parallel()
+	server, original := deployment(t)
+	restored := evtlogtest.NewArchive()
+	var first evtlog.ID
+	for r, err := range original.Read(t.Context(), payments, archive.Range{}) {
+		check(t, err)
+		first, err = restored.Append(t.Context(), payments, evtlog.ID{}, []evtlog.Record{r})
+		check(t, err)
+	}
+	server.Do("FLUSHALL")
+	start(t, server.URL(), runtime.StreamConfig{Archive: restored, ReadOnly: true}).expectLog(first)
+	writer := start(t, server.URL(), runtime.StreamConfig{Archive: restored, Durability: runtime.Commit})
+	writer.pay("first")
+	writer.expectLog(first)
+}
+
+func TestReaderDoesNotAttachItsArchiveToAnUnarchivedStream(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t)
+	start(t, server.URL(), runtime.StreamConfig{}).pay("unarchived")
+	_, other := deployment(t)
+	before := contents(server)
+	_, err := start(t, server.URL(), runtime.StreamConfig{Archive: other, ReadOnly: true}).Last(wait.Context(t))
+	if after := contents(server); after != before || !recovery.IsMismatch(err) {
+		t.Errorf("Last returned %v, and changed Redis from %s to %s", err, before, after)
 	}
 }

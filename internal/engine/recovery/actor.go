@@ -52,6 +52,10 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 	if err != nil {
 		return activity.ErrUnfinished // the stream's monitor reports that Redis is unavailable
 	}
+	r.observed.Store(&state.Settings)
+	if err := r.SettingsErr(); err != nil && state.Ready() {
+		return activity.WaitingError{Reason: err}
+	}
 	if r.cfg.Archive == nil {
 		if state.Exists && r.log.NeedsRecovery(state) {
 			return activity.WaitingError{Reason: peerWait(self.Component.Node())}

@@ -123,7 +123,7 @@ func (p *procedure) perform(ctx context.Context, step Step) error {
 		p.reportUndone(undone)
 		return err
 	case RestoreKeys:
-		return p.restoreKeys(ctx)
+		return p.restoreKeys(ctx, p.unpublished())
 	case RestoreGroups:
 		return p.cfg.Snapshots.RestoreGroups(ctx, p.state, p.archived.watermark)
 	default:
@@ -178,8 +178,8 @@ func (p *procedure) diverge(ctx context.Context) error {
 	return p.reportUnarchived(ctx, suspect)
 }
 
-func (p *procedure) restoreKeys(ctx context.Context) error {
-	span := p.unpublished()
+// restoreKeys restores the keys of the records in span that are within the idempotency window.
+func (p *procedure) restoreKeys(ctx context.Context, span redislog.Span) error {
 	if span.Empty() {
 		return nil
 	}
@@ -193,6 +193,11 @@ func (p *procedure) restoreKeys(ctx context.Context) error {
 }
 
 func (p *procedure) finish(ctx context.Context) error {
+	if p.archived.Settings.Window < p.settings.Window { // Redis has only the keys of the shorter window
+		if err := p.restoreKeys(ctx, redislog.Span{To: p.state.Published}); err != nil {
+			return err
+		}
+	}
 	if p.settings != p.archived.Settings {
 		if err := p.cfg.Snapshots.StoreSettings(ctx, p.state, p.archived.Settings, p.settings); err != nil {
 			return &RequestError{"store the stream's settings in the archive", err}

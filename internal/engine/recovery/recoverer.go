@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -53,14 +52,11 @@ type Config struct {
 	Archive   archive.Archive
 	Snapshots Snapshots
 	// Settings are this process's settings, without the archive's identity. They are nil unless the
-	// process writes and archives the stream.
+	// process writes the stream.
 	Settings *redislog.Settings
 	// OnlyWriter is true if no other process can use the stream, so that Settings may replace the
 	// stored settings.
 	OnlyWriter bool
-	// DoubtsArchive is true if an operator may have named the wrong archive, as for a command. If Redis
-	// has no trace of any archive, the records in Redis must then fit this one.
-	DoubtsArchive bool
 
 	// A dead-letter stream is initialised only by its first record, so a process without the archive
 	// cannot wait for it. Instead, each stream recovers its dead-letter stream first, and such a
@@ -83,6 +79,8 @@ type Recoverer struct {
 
 	// verified is the identity in Redis that the archive was last found to have.
 	verified atomic.Pointer[string]
+	// observed are the settings that the actor last found in Redis.
+	observed atomic.Pointer[redislog.Settings]
 	// requested is true if another process is waiting for the stream.
 	requested atomic.Bool
 	component atomic.Pointer[supervise.Component]
@@ -107,7 +105,7 @@ func New(cfg Config) *Recoverer {
 // The error is a [*WrongArchiveError], a [*SettingsError], an error of Redis, or
 // [evtlog.ErrRecovering] with the reason for the wait. Call Await again after any of them.
 func (r *Recoverer) Await(ctx context.Context) (redislog.State, error) {
-	return r.await(ctx, goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter, initialise: always})
+	return r.await(ctx, r.ownGoal(always))
 }
 
 // AwaitReadable is like [Recoverer.Await] for a caller that reads the archive too. The first call
@@ -117,7 +115,7 @@ func (r *Recoverer) Await(ctx context.Context) (redislog.State, error) {
 // ready, and its Published and Trimmed are the archive's watermark. Whatever the caller read from
 // Redis before the call is then valid.
 func (r *Recoverer) AwaitReadable(ctx context.Context) (redislog.State, error) {
-	g := goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter, initialise: never}
+	g := r.ownGoal(never)
 	if r.cfg.Settings != nil {
 		g.initialise = ifInRedis
 	}
@@ -138,7 +136,7 @@ func (r *Recoverer) HasArchive(s redislog.State) bool {
 // archive's. The result is not ready only if the stream exists neither in Redis nor in the archive.
 // Sync needs the archive.
 func (r *Recoverer) Sync(ctx context.Context) (redislog.State, error) {
-	g := goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter, initialise: ifInRedis}
+	g := r.ownGoal(ifInRedis)
 	state, err := r.await(ctx, g)
 	if err != nil {
 		return state, err
@@ -181,85 +179,6 @@ func (r *Recoverer) StoredSettings(ctx context.Context) (redislog.Settings, erro
 	}
 	stored, err := r.cfg.Snapshots.Stored(ctx)
 	return stored.Settings, err
-}
-
-// Verify returns the [*WrongArchiveError] or [*SettingsError] that a recovery would return, or an
-// error of Redis or the archive. It needs the archive, and changes nothing.
-func (r *Recoverer) Verify(ctx context.Context) error {
-	state, err := r.log.State(ctx)
-	if err != nil {
-		return err
-	}
-	_, err = r.checkArchive(ctx, state, goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter})
-	return err
-}
-
-// VerifyForRemoval checks the archive as [Recoverer.Verify] would with [Config.DoubtsArchive], and
-// ignores the settings.
-func (r *Recoverer) VerifyForRemoval(ctx context.Context) error {
-	state, err := r.log.State(ctx)
-	if err != nil {
-		return err
-	}
-	archived, err := r.checkArchive(ctx, state, goal{})
-	if err != nil {
-		return err
-	}
-	return r.checkOverlap(ctx, state, archived)
-}
-
-// VerifyInRedis is the part of [Recoverer.Verify] that works while the archive is unavailable. It
-// compares the settings with their copy in Redis, if the stream is ready.
-func (r *Recoverer) VerifyInRedis(ctx context.Context) error {
-	state, err := r.log.State(ctx)
-	if err != nil {
-		return err
-	}
-	if !state.Ready() {
-		return nil
-	}
-	return goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter}.checkSettings(r.stream, state.Settings)
-}
-
-// initialisation says whether to begin the first epoch of a stream that the archive does not contain.
-type initialisation uint8
-
-const (
-	never initialisation = iota
-	ifInRedis
-	always
-)
-
-// goal describes the state that a caller is waiting for.
-type goal struct {
-	// settings are nil if any settings will do. replace allows them to overwrite stored settings.
-	settings *redislog.Settings
-	replace  bool
-	// watermark must be published.
-	watermark  evtid.ID
-	initialise initialisation
-}
-
-func (g goal) isReached(s redislog.State) bool {
-	return s.Ready() && !s.Published.Less(g.watermark) && !g.changes(s.Settings)
-}
-
-// changes reports whether the goal's settings are not the stored ones.
-func (g goal) changes(stored redislog.Settings) bool {
-	return g.settings != nil && (stored.Archive == "" || !agree(stored, *g.settings))
-}
-
-func (g goal) checkSettings(stream evtlog.StreamName, stored redislog.Settings) error {
-	if stored.Archive != "" && g.changes(stored) && !g.replace {
-		return &SettingsError{Stream: stream, Stored: stored, Own: *g.settings}
-	}
-	return nil
-}
-
-// leavesAlone reports whether the stream stays without an epoch.
-func (g goal) leavesAlone(s redislog.State, a archiveState) bool {
-	initialise := g.initialise == always || g.initialise == ifInRedis && s.Exists
-	return s.Phase == redislog.Missing && a.isBlank() && !initialise
 }
 
 func (r *Recoverer) await(ctx context.Context, g goal) (redislog.State, error) {
@@ -324,94 +243,4 @@ func (r *Recoverer) awaitPeer(ctx context.Context) (redislog.State, error) {
 		}
 	}
 	return redislog.State{}, waitingFor(errNoPeer)
-}
-
-// checkArchive reads the archive, and returns an error unless it may be used to recover the stream.
-// state must have been read before the call, so that the right archive cannot appear to be behind.
-func (r *Recoverer) checkArchive(ctx context.Context, state redislog.State, g goal) (archiveState, error) {
-	archived, err := r.readArchive(ctx)
-	if err != nil {
-		return archived, err
-	}
-	if isOtherArchive(state, archived) || archived.watermark.Less(state.Published) {
-		return archived, wrongArchive(r.stream, state, archived)
-	}
-	if r.cfg.DoubtsArchive {
-		if err := r.checkOverlap(ctx, state, archived); err != nil {
-			return archived, err
-		}
-	}
-	r.verified.Store(new(cmp.Or(state.Settings.Archive, archived.Settings.Archive)))
-	return archived, g.checkSettings(r.stream, archived.Settings)
-}
-
-// checkOverlap protects a stream that was never archived, and therefore has no identity, from another
-// deployment's archive. A recovery would hide the stream's records up to that archive's watermark, so
-// the archive must contain the oldest of them.
-func (r *Recoverer) checkOverlap(ctx context.Context, state redislog.State, archived archiveState) error {
-	if state.Phase != redislog.Missing || state.Settings.Archive != "" || !state.Published.IsZero() {
-		return nil
-	}
-	p := procedure{Recoverer: r, archived: archived}
-	for page, err := range p.redisPages(ctx, redislog.Span{After: archived.floor.Deleted, To: archived.watermark}) {
-		if err != nil {
-			return err
-		}
-		if len(page) == 0 {
-			continue
-		}
-		for _, err := range p.archivedRecords(ctx, redislog.Span{After: page[0].ID.Prev(), To: page[0].ID}) {
-			return err
-		}
-		return &WrongArchiveError{Stream: r.stream, Watermark: archived.watermark, Lacks: page[0].ID}
-	}
-	return nil
-}
-
-// verifyIdentity reads the archive only if Redis stores an identity that has not been verified yet.
-func (r *Recoverer) verifyIdentity(ctx context.Context, state redislog.State) error {
-	identity, verified := state.Settings.Archive, r.verified.Load()
-	if r.cfg.Archive == nil || identity == "" || verified != nil && *verified == identity {
-		return nil
-	}
-	archived, err := r.readArchive(ctx)
-	if err != nil {
-		return err
-	}
-	if isOtherArchive(state, archived) {
-		return wrongArchive(r.stream, state, archived)
-	}
-	r.verified.Store(&identity)
-	return nil
-}
-
-func (r *Recoverer) readArchive(ctx context.Context) (a archiveState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	a.watermark, err = r.watermark(ctx)
-	if err != nil {
-		return a, err
-	}
-	a.Stored, err = r.cfg.Snapshots.Stored(ctx)
-	if err != nil {
-		return a, &RequestError{"read the stream's settings from the archive", err}
-	}
-	if a.watermark.IsZero() {
-		return a, nil
-	}
-	a.floor, err = r.cfg.Archive.Floor(ctx, r.stream)
-	if err != nil {
-		return a, &RequestError{"read the archive's floor", err}
-	}
-	return a, nil
-}
-
-func (r *Recoverer) watermark(ctx context.Context) (evtid.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	w, err := r.cfg.Archive.Watermark(ctx, r.stream)
-	if err != nil {
-		return w, &RequestError{"read the archive's watermark", err}
-	}
-	return w, nil
 }

@@ -120,7 +120,7 @@ func (r *Recoverer) Status(ctx context.Context) (s Status, _ error) {
 	}
 	var archived archiveState
 	if r.cfg.Archive != nil {
-		archived, s.Fault = r.checkArchive(ctx, state, goal{settings: r.cfg.Settings, replace: r.cfg.OnlyWriter})
+		archived, s.Fault = r.checkArchive(ctx, state, r.ownGoal(never))
 	}
 	isArchived := state.Phase != redislog.Missing || state.Settings.Archive != "" || !archived.isBlank()
 	if isArchived && !state.Ready() {
