@@ -137,3 +137,46 @@ func TestReaderDoesNotAttachItsArchiveToAnUnarchivedStream(t *testing.T) {
 		t.Errorf("Last returned %v, and changed Redis from %s to %s", err, before, after)
 	}
 }
+
+// After a flush, the stream was continued with an empty archive by mistake.
+func TestReconcileJoinsAForkedStream(t *testing.T) {
+	t.Parallel()
+	server, right := deployment(t)
+	server.Do("FLUSHALL")
+	mistake := start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit})
+	second := mistake.pay("second")
+	mistake.stop()
+	check(t, start(t, server.URL(), runtime.StreamConfig{Archive: right, ReadOnly: true}).Admin().Reconcile(wait.Context(t)))
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: right, Durability: runtime.Commit})
+	first := p.pay("first")
+	p.consume()
+	p.expectLog(first, second)
+	p.expectHandled(first, second)
+}
+
+func TestReconcileWithAnEmptyArchiveKeepsCommit(t *testing.T) {
+	t.Parallel()
+	server, _ := deployment(t)
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), ReadOnly: true})
+	check(t, p.Admin().Reconcile(wait.Context(t)))
+	_, err := p.Last(wait.Context(t))
+	check(t, err)
+	server.Do("FLUSHALL")
+	err = startRuntime(t, runtime.Redis{URL: server.URL()}).open(runtime.StreamConfig{Archive: p.Admin().Archive()})
+	if !errors.As(err, new(*recovery.SettingsError)) {
+		t.Errorf("Open without Commit returned %v, want an error about the settings", err)
+	}
+}
+
+func TestOldSnapshotDoesNotReviveADeletedStream(t *testing.T) {
+	t.Parallel()
+	redistest.Needs(t, redistest.Persistence)
+	server, store := deployment(t)
+	server.Do("SAVE")
+	check(t, start(t, server.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true}).Delete(wait.Context(t)))
+	server.Kill()
+	server.Restart()
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})
+	p.consume()
+	p.expectHandled(p.pay("second"))
+}

@@ -111,45 +111,6 @@ func (s Stream) reportTrim(res redislog.TrimResult, reason string) {
 	}
 }
 
-// Reconcile advances an archive that was restored from a backup to the watermark that is published
-// in Redis. It copies the records that Redis still contains, and records the others as lost. The next
-// recovery then accepts the archive, whatever its identity.
-func (s Stream) Reconcile(ctx context.Context) error {
-	for {
-		published, err := s.Redis.PublishedWatermark(ctx)
-		if err != nil {
-			return err
-		}
-		watermark, err := s.Archive.Watermark(ctx, s.name())
-		if err != nil {
-			return err
-		}
-		if !watermark.Less(published) {
-			return s.Redis.ForgetArchive(ctx)
-		}
-		page, _, err := s.Redis.Page(ctx, watermark, published, pageSize)
-		if err != nil {
-			return err
-		}
-		lost := published
-		if len(page) > 0 {
-			removed, err := s.Redis.Removed(ctx) // read after the page, to include a concurrent trim
-			if err != nil {
-				return err
-			}
-			lost = evtid.Earlier(removed, published)
-		}
-		if watermark.Less(lost) {
-			err = s.Archive.Drop(ctx, s.name(), archive.Floor{Lost: []archive.Span{{First: watermark.Next(), Last: lost}}})
-		} else {
-			_, err = s.Archive.Append(ctx, s.name(), watermark, page)
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
 // Trim removes the records at or below through from Redis, and returns how many it removed, even
 // with an error. It first calls flush if some of the records are not archived yet. s.Archive may be
 // nil for a stream without an archive.

@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"cmp"
+
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
@@ -98,6 +100,12 @@ func isOtherArchive(s redislog.State, a archiveState) bool {
 		return a.watermark.IsZero() && !a.Exists
 	}
 	return a.Settings.Archive != s.Settings.Archive
+}
+
+// storedSettings returns the stream's settings. Their copy in Redis counts only if the archive has
+// none, because it was restored without a backup.
+func storedSettings(s redislog.State, a archiveState) redislog.Settings {
+	return cmp.Or(a.Settings, s.Settings)
 }
 
 // agree reports whether a writer with the settings own may use a stream with the stored settings.

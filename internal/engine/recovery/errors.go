@@ -32,7 +32,7 @@ func (e *WrongArchiveError) Error() string {
 		return fmt.Sprintf("wrong archive for %s: the archive lacks record %s, which is in Redis, so it may belong to another deployment; "+
 			"use the same archive as the stream's writer, or, if you already do, start that writer first", e.Stream, e.Lacks)
 	case e.OtherLog:
-		reason = "this archive belongs to another deployment, which has a stream with the same name"
+		reason = "this archive belongs to another deployment with a stream of the same name, or Redis has revived a stream that was deleted"
 	case e.Watermark.Less(e.Published):
 		reason = fmt.Sprintf("the archive ends at %q, but records through %s were archived, so this archive is outdated or the stream is archived elsewhere", e.Watermark, e.Published)
 	}
@@ -92,7 +92,7 @@ func (e *RequestError) Error() string { return fmt.Sprintf("cannot %s: %v", e.ac
 // Unwrap returns the cause.
 func (e *RequestError) Unwrap() error { return e.cause }
 
-var errNoPeer = errors.New("this process has no archive, and no other process has recovered the stream; start a process that writes the stream with its archive")
+var errNoPeer = errors.New("this process has no archive, and no other process has recovered the stream; start a process that writes the stream with its archive, or send a request for the stream to such a server")
 
 // waitingFor explains why the stream is still not ready.
 func waitingFor(cause error) error { return &supervise.BlockedRecoveryError{Fault: cause} }

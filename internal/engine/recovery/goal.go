@@ -1,6 +1,9 @@
 package recovery
 
 import (
+	"cmp"
+	"crypto/rand"
+
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -39,8 +42,21 @@ func (g goal) changes(stored redislog.Settings) bool {
 	return g.settings != nil && (stored.Archive == "" || !agree(stored, *g.settings))
 }
 
+// nextSettings returns the settings that the stream has after the recovery.
+func (g goal) nextSettings(stored redislog.Settings) redislog.Settings {
+	next := stored
+	if g.settings != nil {
+		next = *g.settings
+	}
+	if g.settings != nil || stored != (redislog.Settings{}) {
+		next.Archive = cmp.Or(stored.Archive, rand.Text())
+	}
+	return next
+}
+
 func (g goal) checkSettings(stream evtlog.StreamName, stored redislog.Settings) error {
-	if stored.Archive != "" && g.changes(stored) && !g.replace {
+	mustAgree := g.settings != nil && !g.replace && stored != (redislog.Settings{})
+	if mustAgree && !agree(stored, *g.settings) {
 		return &SettingsError{Stream: stream, Stored: stored, Own: *g.settings}
 	}
 	return nil

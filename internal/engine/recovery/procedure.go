@@ -1,9 +1,7 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"iter"
 	"slices"
@@ -103,11 +101,7 @@ func (p *procedure) begin(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	p.settings = p.archived.Settings
-	if p.goal.changes(p.settings) {
-		p.settings = *p.goal.settings
-		p.settings.Archive = cmp.Or(p.archived.Settings.Archive, found.Settings.Archive, rand.Text())
-	}
+	p.settings = p.goal.nextSettings(storedSettings(found, p.archived))
 	if !found.Ready() {
 		p.reportStart(found.Phase)
 	}
@@ -140,6 +134,9 @@ func (p *procedure) unpublished() redislog.Span {
 // nothing if Redis is already known to have diverged.
 func (p *procedure) compare(ctx context.Context) (matches bool, err error) {
 	if p.state.Phase == redislog.Diverged {
+		return false, nil
+	}
+	if p.archived.isBlank() && p.state.Trimmed.Less(p.archived.watermark) { // an old copy of Redis has revived a deleted stream
 		return false, nil
 	}
 	nextArchived, stop := iter.Pull2(p.archivedRecords(ctx, p.unpublished()))

@@ -163,7 +163,25 @@ func (r *Recoverer) Sync(ctx context.Context) (redislog.State, error) {
 // ChangeSettings stores new settings and begins a new epoch, so that all processes notice them.
 // Writers with other settings then get a [*SettingsError]. ChangeSettings needs the archive.
 func (r *Recoverer) ChangeSettings(ctx context.Context, s redislog.Settings) error {
-	_, err := r.await(ctx, goal{settings: &s, replace: true, initialise: always})
+	g := goal{settings: &s, replace: true, initialise: always}
+	if _, err := r.await(ctx, g); err != nil {
+		return err
+	}
+	stored, err := r.cfg.Snapshots.Stored(ctx)
+	if err != nil {
+		return err
+	}
+	if !g.changes(stored.Settings) {
+		return nil
+	}
+	// Redis had these settings already, but the archive is a copy from before they were stored.
+	if err := r.Verify(ctx); err != nil {
+		return err
+	}
+	if err := r.log.EndEpoch(ctx); err != nil {
+		return err
+	}
+	_, err = r.await(ctx, g)
 	return err
 }
 
@@ -178,7 +196,7 @@ func (r *Recoverer) StoredSettings(ctx context.Context) (redislog.Settings, erro
 		return state.Settings, nil
 	}
 	stored, err := r.cfg.Snapshots.Stored(ctx)
-	return stored.Settings, err
+	return storedSettings(state, archiveState{Stored: stored}), err
 }
 
 func (r *Recoverer) await(ctx context.Context, g goal) (redislog.State, error) {

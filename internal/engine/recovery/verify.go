@@ -60,7 +60,7 @@ func (r *Recoverer) checkArchive(ctx context.Context, state redislog.State, g go
 		}
 	}
 	r.verified.Store(new(cmp.Or(state.Settings.Archive, archived.Settings.Archive)))
-	return archived, g.checkSettings(r.stream, archived.Settings)
+	return archived, g.checkSettings(r.stream, storedSettings(state, archived))
 }
 
 // checkOverlap protects a stream that was never archived, and therefore has no identity, from another

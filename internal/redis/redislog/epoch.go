@@ -192,6 +192,16 @@ func (l *Log) ForgetArchive(ctx context.Context) error {
 	return l.exec(ctx, "end the epoch of", append(l.endEpochCommand(), "archive"), nil)
 }
 
+// ForgetEpoch puts the stream into the phase [Missing], so that the next recovery rolls it back.
+func (l *Log) ForgetEpoch(ctx context.Context) error {
+	return l.exec(ctx, "end the epoch of", command{"HDEL", EpochKey(l.stream), "epoch"}, nil)
+}
+
+// ForgetWatermark deletes the published watermark, so that the next recovery covers the whole archive.
+func (l *Log) ForgetWatermark(ctx context.Context) error {
+	return l.exec(ctx, "delete the watermark of", command{"DEL", l.stream.Archived()}, nil)
+}
+
 // PublishWatermark raises the published watermark to w, after the records that were read in the
 // ready state in have been archived. It returns [evtlog.ErrRecovering] if the epoch or the published
 // watermark has changed since.

@@ -12,6 +12,12 @@ local function replication_id()
   return at and info:match('^%w+', at + 14) or ''
 end
 
+-- A client that cannot see the replication ID deletes the stored one after each lost connection.
+local function is_same_server()
+  local id = replication_id()
+  return stored[2] == id or stored[2] and id == ''
+end
+
 local function has_marker()
   local failure = redis.pcall('XPENDING', KEYS[1], MARKER).err
   if failure and failure:sub(1, 7) ~= 'NOGROUP' then redis.call('XPENDING', KEYS[1], MARKER) end -- raises the error
@@ -22,7 +28,7 @@ end
 local epoch, phase = stored[1], stored[3]
 if not epoch or not has_marker() then
   epoch, phase = '', 'missing'
-elseif stored[2] ~= replication_id() then
+elseif not is_same_server() then
   epoch = ''
   if phase == 'ready' then phase = 'checking' end
 end
