@@ -90,7 +90,7 @@ func TestProducerEnforcesEpochAndSequence(t *testing.T) {
 	s.wantEvents(feed, numbers(0, 6))
 	s.wantEvents(feed+"key=ada", `[5]`)
 	s.redis.Do("DEL", s.log.Name().Key())
-	s.produce(feed, 3, 1, `4`).want(t, "the retry of a lost batch", 422, "removed by another Redis client")
+	s.produce(feed, 3, 1, `4`).want(t, "the retry of a lost batch", 422, "has been lost or erased")
 }
 
 // Two clients send all batches concurrently to two servers, and retry after a 409 as the protocol

@@ -245,9 +245,9 @@ func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var back atomic.Bool
+			var down atomic.Bool
 			unavailable := hookedArchive{openArchiveFile(t), func() error {
-				if back.Load() {
+				if !down.Load() {
 					return nil
 				}
 				return errors.New("unavailable")
@@ -262,6 +262,10 @@ func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 					}
 				},
 			}).Stream(streamName)
+			if err := stream.Admin().Create(wait.Context(t)); err != nil { // a new stream needs the archive once
+				t.Fatal(err)
+			}
+			down.Store(true)
 			record := []evtlog.Field{evtlog.F("v", strings.Repeat(tenKB, 10))}
 			written := -1
 			var err error
@@ -271,7 +275,7 @@ func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 			if !errors.Is(err, evtlog.ErrOutOfMemory) {
 				t.Fatalf("after %d appends: %v", written, err)
 			}
-			back.Store(true)
+			down.Store(false)
 			wait.For(t, "a trim", func() bool { return trims.Load() > 0 })
 			wait.For(t, "room for an append", func() bool {
 				_, err := stream.Append(wait.Context(t), record...)

@@ -161,7 +161,9 @@ func (p *procedure) compare(ctx context.Context) (matches bool, err error) {
 
 func (p *procedure) diverge(ctx context.Context) error {
 	found := p.state
-	next, skipped, err := p.log.Diverge(ctx, found, p.archived.watermark)
+	// If the stream was created after this process opened it, every removed record is a loss.
+	isNew := p.archived.isBlank() && p.wasAbsent.Load()
+	next, skipped, err := p.log.Diverge(ctx, found, p.archived.watermark, isNew)
 	if err != nil {
 		return err
 	}

@@ -81,6 +81,8 @@ type Recoverer struct {
 	verified atomic.Pointer[string]
 	// observed are the settings that the actor last found in Redis.
 	observed atomic.Pointer[redislog.Settings]
+	// wasAbsent is true if the stream's key did not exist when this process opened the stream.
+	wasAbsent atomic.Bool
 	// requested is true if another process is waiting for the stream.
 	requested atomic.Bool
 	component atomic.Pointer[supervise.Component]

@@ -22,12 +22,13 @@ func (r *Recoverer) Verify(ctx context.Context) error {
 }
 
 // VerifyInRedis is the part of [Recoverer.Verify] that works while the archive is unavailable. It
-// compares the settings with their copy in Redis, if the stream is ready.
+// compares the settings with their copy in Redis, if the stream is ready. Call it when opening the stream.
 func (r *Recoverer) VerifyInRedis(ctx context.Context) error {
 	state, err := r.log.State(ctx)
 	if err != nil {
 		return err
 	}
+	r.wasAbsent.Store(!state.Exists)
 	if !state.Ready() {
 		return nil
 	}

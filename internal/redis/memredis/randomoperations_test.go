@@ -449,7 +449,7 @@ func (w *workload) recoverStream() {
 		w.restartServer()
 	}
 	if w.oneIn(3) {
-		state, _, _ = w.log.Diverge(w.ctx, state, w.watermark)
+		state, _, _ = w.log.Diverge(w.ctx, state, w.watermark, false)
 		w.log.Undo(w.ctx, state, w.watermark)
 		for _, r := range w.archived[max(len(w.archived)-5, 0):] {
 			only := func(yield func(evtlog.Record, error) bool) { yield(r, nil) }

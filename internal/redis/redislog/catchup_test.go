@@ -183,7 +183,7 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	}
 
 	srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "0")
-	if _, _, err := l.Diverge(t.Context(), readyState(t, l), at(2600)); err != nil {
+	if _, _, err := l.Diverge(t.Context(), readyState(t, l), at(2600), false); err != nil {
 		t.Fatal(err)
 	}
 	readyState(t, l)

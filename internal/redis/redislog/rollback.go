@@ -27,13 +27,16 @@ var (
 // Diverge begins a new epoch in the phase [Diverged], and raises the stream's last ID and the trim
 // mark to the archive's watermark w. skipped lists the groups of other Redis clients, which may miss
 // the records between the two watermarks.
-func (l *Log) Diverge(ctx context.Context, in State, w evtid.ID) (next State, skipped []string, err error) {
+//
+// [Log.AcceptRemovals] ignores the entries that other clients have removed so far, unless keepRemovals
+// is true.
+func (l *Log) Diverge(ctx context.Context, in State, w evtid.ID, keepRemovals bool) (next State, skipped []string, err error) {
 	next = in
 	next.Phase, next.Epoch = Diverged, rand.Text()
 	next.Trimmed, next.RolledBack = evtid.Later(in.Trimmed, w), w
 	keys := []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream)}
 	cmd := l.evalIn(in, divergeScript, keys,
-		textOf(in.Published), positionOf(in.Published), positionOf(w), next.Epoch, l.stream.CatchUpStream(""), l.missedPrefix())
+		textOf(in.Published), positionOf(in.Published), positionOf(w), next.Epoch, l.stream.CatchUpStream(""), l.missedPrefix(), keepRemovals)
 	skipped, err = query(ctx, l, "roll back", cmd, redis.Strings)
 	return next, skipped, err
 }

@@ -3,14 +3,15 @@
 --
 -- KEYS: live stream, watermark, trim mark
 -- ARGV: the expected watermark and its entry ID, the entry ID of the archive's watermark, a new
--- epoch, the key prefix of catch-up streams, the key prefix for note_missed
+-- epoch, the key prefix of catch-up streams, the key prefix for note_missed, 1 to keep the counts
+-- of removals
 -- Reply: the groups without a catch-up stream, if they may miss archived records
 local live, published, archived = KEYS[1], ARGV[2], ARGV[3]
 if (redis.call('GET', KEYS[2]) or '') ~= ARGV[1] then return NOT_READY end
 redis.call('HSET', epoch_key, 'epoch', ARGV[4], 'phase', 'diverged', 'rolled_back', archived)
 
 -- The stream may be a new one, so the count of its removals starts again (see removals.go).
-count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live))))
+if ARGV[7] == '0' then count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live)))) end
 
 -- XSETID could also lower the last ID of an empty stream.
 if less(last_id(live), archived) then redis.call('XSETID', live, archived) end
