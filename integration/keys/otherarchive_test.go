@@ -51,6 +51,8 @@ func (c archiveAhead) open(t *testing.T) *runtime.Stream {
 	if c.otherSystem {
 		initialise(t, srv.URL(), archivetest.NewMemory())
 		initialise(t, startInProcessRedis(t).URL(), store)
+	} else {
+		initialise(t, srv.URL(), store)
 	}
 	var w evtid.ID
 	for _, run := range c.archived {
