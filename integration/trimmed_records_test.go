@@ -44,7 +44,6 @@ func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 	})
 }
 
-
 func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 	t.Parallel()
 	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
@@ -81,7 +80,7 @@ func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
-	appendAndArchive(t, log, 0, "") // recovers the stream
+	appendAndArchive(t, log, 0, "")                                                                              // recovers the stream
 	if _, err := openRedisLog(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a consumer does
 		t.Fatal(err)
 	}

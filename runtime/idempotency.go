@@ -56,8 +56,8 @@ func (g preconditionLog) wasErased(ctx context.Context, id evtid.ID) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, erasureTimeout)
 	defer cancel()
-	for range tier.SkipGaps(ctx, s.archive, s.name, archive.Range{After: id.Prev(), To: id, AtLeast: id, Key: g.key}) {
-		return false // the record, or an error
+	for r, err := range tier.SkipGaps(ctx, s.archive, s.name, archive.Range{After: id.Prev(), To: id, AtLeast: id, Key: g.key}) {
+		return err == nil && r.ID != id
 	}
 	floor, err := s.archive.Floor(ctx, s.name)
 	return err == nil && floor.Deleted.Less(id)

@@ -200,12 +200,12 @@ func TestRecoveryWorksAtTheMemoryLimit(t *testing.T) {
 }
 
 func TestUserWithoutINFOSharesAStream(t *testing.T) {
-t.Parallel()
-redistest.Needs(t, redistest.Users)
-server := redistest.Start(t)
-server.Do("ACL", "SETUSER", "reader", "on", ">secret", "~*", "&*", "+@all", "-info")
-first := start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit}).pay("first")
-reader := start(t, "redis://reader:secret@"+server.Addr, runtime.StreamConfig{ExternalArchive: true, ReadOnly: true})
-reader.consume()
-reader.expectHandled(first)
+	t.Parallel()
+	redistest.Needs(t, redistest.Users)
+	server := redistest.Start(t)
+	server.Do("ACL", "SETUSER", "reader", "on", ">secret", "~*", "&*", "+@all", "-info")
+	first := start(t, server.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit}).pay("first")
+	reader := start(t, "redis://reader:secret@"+server.Addr, runtime.StreamConfig{ExternalArchive: true, ReadOnly: true})
+	reader.consume()
+	reader.expectHandled(first)
 }
