@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 
 	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
@@ -24,6 +25,10 @@ func init() { //nolint:gochecknoinits // the only way to share these functions w
 	}
 	bridge.OpenAsStored = func(ctx context.Context, rt, config any) (any, error) {
 		return rt.(*Runtime).openAsStored(ctx, config.(StreamConfig))
+	}
+	bridge.AdvanceArchive = func(ctx context.Context, stream any) error {
+		s := stream.(*Stream)
+		return errors.Join(s.tiers().AdvanceArchive(ctx), s.Dead().tiers().AdvanceArchive(ctx))
 	}
 	bridge.RecoveryStatus = func(ctx context.Context, stream any) (recovery.Status, error) {
 		return stream.(*Stream).recovery.Status(ctx)

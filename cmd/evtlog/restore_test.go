@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -23,7 +24,14 @@ func TestRestoreNamesTheStreamsOfRedisThatAreNewerThanTheBackup(t *testing.T) {
 	redis.Do("XADD", "emq:{shop}:stream:never-archived", "*", "n", "0")
 	noError(t, os.RemoveAll(dir))
 
+	epoch := func() []string {
+		return redis.List("HMGET", "emq:{shop}:stream:orders:epoch", "epoch", "server", "archive")
+	}
+	before := epoch()
 	for _, mode := range []string{"--dry-run", "--yes"} {
+		if now := epoch(); len(now) != 3 || now[0] == "" || !slices.Equal(now, before) {
+			t.Errorf("before the restore, the stream's epoch changed from %q to %q", before, now)
+		}
 		o.run("restore --from "+backup+" "+mode, false, `"evtlog restore shop/new"`)
 	}
 	o.run("restore shop/new --yes --from "+backup, true, "shop/new  1 ")

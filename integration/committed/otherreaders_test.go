@@ -168,7 +168,7 @@ func TestReadsIgnoreALateAppendBelowTheWatermark(t *testing.T) {
 			paid := b.archivedPayments()[0]
 			b.check(b.Close(wait.Context(t)))
 			wipe := func() {
-				b.server.Do("FLUSHALL")
+				b.server.Do("DEL", payments.Key())
 				b.server.Do("XADD", payments.Key(), b.first.Prev().Entry(), evtlog.KeyField, payee)
 			}
 

@@ -33,6 +33,10 @@ var (
 	// runtime.StreamConfig, and returns a *runtime.Stream, which is a nil pointer after an error.
 	OpenAsStored func(ctx context.Context, runtime, config any) (any, error)
 
+	// AdvanceArchive is Admin.Reconcile for a *runtime.Stream whose archive only simulates writes. It does not
+	// change Redis.
+	AdvanceArchive func(ctx context.Context, stream any) error
+
 	// RecoveryStatus reports whether a *runtime.Stream is waiting for recovery. It changes nothing.
 	RecoveryStatus func(ctx context.Context, stream any) (recovery.Status, error)
 

@@ -6,7 +6,6 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Reconcile advances an archive that was restored from a backup to the watermark that is published
@@ -22,7 +21,7 @@ func (s Stream) Reconcile(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := s.advanceArchive(ctx); err != nil {
+	if err := s.AdvanceArchive(ctx); err != nil {
 		return err
 	}
 	if forked {
@@ -48,25 +47,19 @@ func (s Stream) hasForked(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	shared := evtid.Earlier(watermark, state.Published)
-	if !state.Trimmed.Less(shared) {
+	if watermark.IsZero() || state.Published.Less(watermark) { // recovery compares the records above the published watermark
 		return false, nil
 	}
-	for newest, err := range tier.SkipGaps(ctx, s.Archive, s.name(), archive.Range{After: state.Trimmed, To: shared, AtLeast: shared, Reverse: true}) {
-		if err != nil {
-			return false, err
-		}
-		page, _, err := s.Redis.Page(ctx, newest.ID.Prev(), newest.ID, 1)
-		if err != nil {
-			return false, err
-		}
-		trimmed, err := s.Redis.Trimmed(ctx) // read again, to include a concurrent trim
-		return len(page) == 0 && trimmed.Less(newest.ID), err
+	page, _, err := s.Redis.Page(ctx, watermark.Prev(), watermark, 1)
+	if err != nil {
+		return false, err
 	}
-	return false, nil
+	trimmed, err := s.Redis.Trimmed(ctx) // read after the page, to include a concurrent trim
+	return len(page) == 0 && trimmed.Less(watermark), err
 }
 
-func (s Stream) advanceArchive(ctx context.Context) error {
+// AdvanceArchive is the part of [Stream.Reconcile] that writes to the archive. It does not change Redis.
+func (s Stream) AdvanceArchive(ctx context.Context) error {
 	for {
 		published, err := s.Redis.PublishedWatermark(ctx)
 		if err != nil {
