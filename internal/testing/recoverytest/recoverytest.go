@@ -3,6 +3,7 @@ package recoverytest
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
@@ -11,17 +12,22 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// New returns a Recoverer that stores no settings and leaves the consumer groups where they are.
+// New returns a Recoverer that has no settings of its own and leaves the consumer groups where they are.
 func New(log *redislog.Log, arch archive.Archive, observer notice.Observer) *recovery.Recoverer {
-	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: noSnapshots{}, Observer: observer})
+	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Observer: observer})
 }
 
-type noSnapshots struct{}
+// settingsOnly keeps the settings in memory, and stores no positions.
+type settingsOnly struct{ stored atomic.Value }
 
-func (noSnapshots) Stored(context.Context) (recovery.Stored, error) { return recovery.Stored{}, nil }
+func (s *settingsOnly) Stored(context.Context) (recovery.Stored, error) {
+	stored, _ := s.stored.Load().(recovery.Stored)
+	return stored, nil
+}
 
-func (noSnapshots) RestoreGroups(context.Context, redislog.State, evtid.ID) error { return nil }
+func (*settingsOnly) RestoreGroups(context.Context, redislog.State, evtid.ID) error { return nil }
 
-func (noSnapshots) StoreSettings(_ context.Context, _ redislog.State, _, _ redislog.Settings) error {
+func (s *settingsOnly) StoreSettings(_ context.Context, _ redislog.State, _, next redislog.Settings) error {
+	s.stored.Store(recovery.Stored{Exists: true, Settings: next})
 	return nil
 }
