@@ -38,7 +38,7 @@ func (f *facts) startSkips(start entry, r record) bool {
 	const backlog = 10 * second
 	isFirst := start.By == owner(start.By)+".1" && f.all(startedAtEnd)[0].Ended == start.Ended
 	_, stored := f.positionBefore(newGroup, start.Ended-second)
-	if isFirst && !stored && !f.hadTime(start.By, backlog, f.entries[0].Ended, start.Ended) {
+	if isFirst && !stored && !f.hadTime(start.By, backlog, f.firstReady(), start.Ended) {
 		return true
 	}
 	return f.allowedBy(func(loss entry) bool {
@@ -46,6 +46,15 @@ func (f *facts) startSkips(start entry, r record) bool {
 		losesGroup := loss.Since != 0 && loss.Began < start.Ended && !stored
 		return losesGroup && !f.hadTime(start.By, backlog, loss.Ended, start.Ended) && !f.hadTime(start.By, backlog, e.Ended, loss.Began)
 	})
+}
+
+// firstReady returns the first moment at which the stream is known to have been ready. No group can be
+// created until a process with the archive has opened and initialised the stream.
+func (f *facts) firstReady() int64 {
+	if batches := f.all(archivedBatch); len(batches) > 0 {
+		return batches[0].Ended
+	}
+	return f.entries[0].Ended
 }
 
 // positionBefore returns the last position of a group that the archive was seen to have before a moment.

@@ -121,7 +121,10 @@ func reportsAreTrue(f *facts) (found []violation) {
 		if l.Group != "" && f.stream == briefStream && expiredAt(l.To, l.Ended) {
 			continue
 		}
-		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool { return l.Uncertain || f.lostWhileArchiving(r, l) })
+		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool {
+			lostToGroup := l.Group != "" && f.trimmedUnfinished(r.ID, l.Group) // even if the record is archived
+			return l.Uncertain || lostToGroup || f.lostWhileArchiving(r, l)
+		})
 		if len(there) > 0 {
 			found = append(found, violation{id: there[0].ID, body: there[0].Body, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s, and %d of its records are there", l.By, span(l.After, l.To), len(there))})
 		} else if !f.hasCause(l, gone) {
