@@ -68,7 +68,11 @@ func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 	startWithStream(t, srv, stream)
 	drainAll(t, consumer)
 	// The loss detector may have reported it too, for the whole stream.
-	got := slices.DeleteFunc(lost.all(), func(l notice.Lost) bool { return l.Group == "" })
+	var got []notice.Lost
+	wait.For(t, "the report", func() bool { // XAUTOCLAIM ends the drain just before the consumer gets its reply
+		got = slices.DeleteFunc(lost.all(), func(l notice.Lost) bool { return l.Group == "" })
+		return len(got) > 0
+	})
 	if len(got) != 1 || got[0].To != id || got[0].Uncertain {
 		t.Errorf("Lost = %+v, want %s", got, id)
 	}
