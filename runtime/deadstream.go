@@ -36,7 +36,7 @@ func (s *Stream) newDeadStream() *deadStream {
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
-		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Spec(),
+		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Init().Spec(),
 
 		writerArchives: s.archive != nil && (s.rt.host != nil || s.role == deadLetterRole),
 	}

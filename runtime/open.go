@@ -119,6 +119,7 @@ func (s *Stream) open(ctx context.Context) error {
 		}
 	}
 	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: s.role == writerRole}
+	monitor.Init()
 	s.beginMonitoring(ctx, monitor)
 	if s.role == writerRole {
 		if err := s.startWriter(ctx); err != nil {

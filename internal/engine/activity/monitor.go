@@ -49,15 +49,21 @@ type state struct {
 	firstDue, lastDue bool
 }
 
+// Init makes the monitor ignore the restarts of Redis that have already happened. Call Init before
+// the monitor is shared with an actor or with the [IdleMonitor].
+func (m *Monitor) Init() *Monitor {
+	m.last.restarts = m.Log.Restarts()
+	return m
+}
+
 // Spec returns the actor, called "monitor".
 func (m *Monitor) Spec() supervise.Spec {
-	m.last.restarts = m.Log.Restarts()
 	sleepsWith := cmp.Or(m.Source, m.Tracker)
 	return sleepsWith.AsleepIfEmpty(sleepsWith.Periodic("monitor", m.check))
 }
 
 // ReadState reads the baseline for the first check. Without this call, any existing stream counts
-// as changed at the first check. Call ReadState after Spec.
+// as changed at the first check.
 func (m *Monitor) ReadState(ctx context.Context) {
 	summary, err := m.Log.Summary(ctx)
 	m.updateState(summary)
