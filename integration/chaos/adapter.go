@@ -201,6 +201,11 @@ func consumer(stream, group string, handle handler) fixture.Consumer {
 		Ordered: group == orderedGroup, Workers: 4, FetchSize: batch, MinIdle: 2 * time.Second,
 		RetryMin: 50 * time.Millisecond, RetryMax: time.Second, MaxDeliveries: -1,
 	}
+	if bugEnabled("stale-hold") {
+		// Each renewal discards the records that Redis has lost, so the frequent renewals of a short
+		// MinIdle would mask a bug that users with the default MinIdle would see.
+		cfg.MinIdle = 0
+	}
 	if group == newGroup {
 		cfg.Start = evtlog.FromNew
 	}
