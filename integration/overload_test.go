@@ -66,7 +66,8 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 }
 
 // archiveOldRecords simulates an archiver that is far behind. It holds the lease and archives one
-// very old record every 50 ms until end is called.
+// very old record every 50 ms until end is called. Like a real archiver, it waits during a recovery,
+// because each change of the published watermark would make the recovery start again.
 func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archive) (end func()) {
 	var ended atomic.Bool
 	var working sync.WaitGroup
@@ -83,7 +84,9 @@ func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archiv
 	archiveOne()
 	working.Go(func() {
 		for !ended.Load() {
-			archiveOne()
+			if !isRecovering(srv) {
+				archiveOne()
+			}
 			wait.Pace(50 * time.Millisecond)
 		}
 	})
@@ -94,6 +97,11 @@ func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archiv
 	})
 	t.Cleanup(end)
 	return end
+}
+
+func isRecovering(srv *redistest.Server) bool {
+	phase := redislog.Phase(srv.Do("HGET", redislog.EpochKey(streamName), "phase"))
+	return phase == redislog.Checking || phase == redislog.Diverged
 }
 
 // begin starts an append in the background, and returns once the append is queued.
