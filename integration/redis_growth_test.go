@@ -75,6 +75,10 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	for range 20 {
 		appendAndArchive(t, rt.Stream(streamName), 50, tenKB)
 	}
+	// Dead letters are stored one at a time, so a single timeout for all would test the machine's speed.
+	for want := int64(100); want < 1000; want += 100 {
+		wait.For(t, "100 more dead letters", func() bool { return rt.Consumers()[0].Stats().Dead >= want })
+	}
 	drainAll(t, rt)
 	if all, live := len(deadOrigins(t, rt)), lengthOf(srv, key+".dead"); all != 1000 || live > 55 {
 		t.Errorf("%d dead letters, %d of them in Redis; want 1000, and about 512 KiB", all, live)
