@@ -32,13 +32,15 @@ func TestOpenDoesNotWaitForASilentArchiveOncePerStream(t *testing.T) {
 		}
 		return ctx.Err()
 	})
-	ctx := wait.Context(t)
-	for i := range 2 * int(wait.Timeout/time.Second) { // too many to wait a second for each
-		if _, err := rt.Open(ctx, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprint("q/s", i)), Expire: time.Hour}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := rt.Open(ctx, runtime.StreamConfig{Name: "q/known", Durability: runtime.Commit}); !errors.As(err, new(*evtlog.ConfigError)) {
+	opened := 0
+	wait.For(t, "a stream to open without waiting for the archive", func() bool {
+		const shortestArchiveTimeout = time.Second
+		opened++
+		began := time.Now()
+		evtlogtest.Open(t, rt, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprint("q/s", opened)), Expire: time.Hour})
+		return time.Since(began) < shortestArchiveTimeout
+	})
+	if _, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: "q/known", Durability: runtime.Commit}); !errors.As(err, new(*evtlog.ConfigError)) {
 		t.Errorf("a writer that contradicts the settings in Redis got %v", err)
 	}
 }
