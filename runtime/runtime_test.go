@@ -456,6 +456,26 @@ func TestTaskThatAlwaysPanicsIsFailedAndTheRestContinues(t *testing.T) {
 	}
 }
 
+func TestHealthIsNeverStoppedWhileTasksStartAndFinish(t *testing.T) {
+	t.Parallel()
+	rt := startForTasks(t, restartImmediately)
+	var finished atomic.Bool
+	var observer sync.WaitGroup
+	defer observer.Wait()
+	defer finished.Store(true)
+	observer.Go(func() {
+		for !finished.Load() {
+			if health := rt.Health(); health.State == notice.Stopped {
+				t.Errorf("the running runtime is reported as stopped: %+v", health.Components)
+				return
+			}
+		}
+	})
+	for i := range 500 {
+		mustGo(t, rt, fmt.Sprint("task", i), func(context.Context) error { return nil })
+	}
+}
+
 func TestTaskThatIsDoneFreesItsNameAndNeverShowsAsStopped(t *testing.T) {
 	t.Parallel()
 	rt := startForTasks(t, restartImmediately)

@@ -45,6 +45,7 @@ type Component struct {
 
 	// The following fields are protected by System.mu.
 	node         Node
+	hasState     bool // false until Start has reported the component as starting
 	children     []*Component
 	byName       map[string]*Component // the children
 	closing      bool                  // set once Stop is called on this component or an ancestor

@@ -89,12 +89,19 @@ type Node struct {
 // Tree returns the health of all actors, depth first and in the order in which siblings were
 // started. Components that only supervise are omitted.
 func (s *System) Tree() (nodes []Node) {
-	var all []*Component
-	s.withLock(func() { all = s.root.subtree() })
-	for _, c := range all {
-		if c.spec.New != nil {
-			nodes = append(nodes, c.Node())
+	// The list and the states are read under one lock. Otherwise a task that has just left the tree
+	// could be listed as stopped.
+	var listed []*Component
+	s.withLock(func() {
+		for _, c := range s.root.subtree() {
+			if c.spec.New != nil && c.hasState {
+				listed = append(listed, c)
+				nodes = append(nodes, c.node)
+			}
 		}
+	})
+	for i, c := range listed {
+		nodes[i].Depth = c.depth()
 	}
 	return nodes
 }
@@ -111,10 +118,16 @@ func (c *Component) subtree() []*Component {
 // Node returns the actor's current health.
 func (c *Component) Node() (n Node) {
 	c.system.withLock(func() { n = c.node })
-	if c.spec.Depth != nil {
-		n.Depth = c.spec.Depth()
-	}
+	n.Depth = c.depth()
 	return n
+}
+
+// depth calls the actor's own code, so the caller must not hold System.mu.
+func (c *Component) depth() int {
+	if c.spec.Depth == nil {
+		return 0
+	}
+	return c.spec.Depth()
 }
 
 func (s *System) withLock(f func()) {
@@ -135,6 +148,7 @@ func (c *Component) setState(ctx context.Context, state notice.State, err error)
 	var before notice.State
 	c.system.withLock(func() {
 		before = c.node.State
+		c.hasState = true
 		if before != state {
 			c.node.State, c.node.Since = state, time.Now()
 		}
