@@ -11,8 +11,8 @@ func TestOnlyAnArchiveAcceptsAPositionsStream(t *testing.T) {
 	longest := keyspace.StreamName("shop/" + strings.Repeat("s", 128)).Dead()
 	for _, name := range []keyspace.StreamName{"shop/orders", "orders:v1", longest} {
 		positions := name.Positions()
-		if name.IsPositions() || !positions.IsPositions() {
-			t.Errorf("IsPositions confuses %q and %q", name, positions)
+		if name.IsInternal() || !positions.IsInternal() {
+			t.Errorf("IsInternal confuses %q and %q", name, positions)
 		}
 		if positions.Check() == nil {
 			t.Errorf("a program can open %q", positions)

@@ -70,7 +70,7 @@ func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 		s.add(checkOK, boolToFloat(check.OK), check.Name)
 	}
 	for _, stream := range st.Streams {
-		if stream.Name.IsPositions() {
+		if stream.Name.IsInternal() {
 			continue
 		}
 		s.add(recordCount, float64(stream.Records), stream.Name.String())

@@ -410,5 +410,5 @@ func (f *archiveFlags) streams(ctx context.Context) ([]archive.Stream, error) {
 
 // withoutPositions filters out the internal streams in which an archive stores group positions.
 func withoutPositions(streams []archive.Stream) []archive.Stream {
-	return slices.DeleteFunc(slices.Clone(streams), func(s archive.Stream) bool { return s.Name.IsPositions() })
+	return slices.DeleteFunc(slices.Clone(streams), func(s archive.Stream) bool { return s.Name.IsInternal() })
 }

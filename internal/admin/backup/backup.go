@@ -282,7 +282,7 @@ func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamN
 }
 
 // Names returns the sorted, distinct names to pass to [Plan] in order to copy the given streams. A
-// dead-letter or positions stream is replaced by its parent, whose plan includes it.
+// dead-letter or internal stream is replaced by its parent, whose plan includes it.
 func Names(streams []evtlog.StreamName) []evtlog.StreamName {
 	var names []evtlog.StreamName
 	for _, s := range streams {
@@ -301,9 +301,9 @@ func Root(stream evtlog.StreamName) evtlog.StreamName {
 	return stream
 }
 
-// parent returns the stream whose dead letters or positions are stored under a name, or else the name itself.
+// parent returns the stream whose dead letters or internal data are stored under a name, or else the name itself.
 func parent(stream evtlog.StreamName) evtlog.StreamName {
-	name := strings.TrimSuffix(string(stream), string(evtlog.StreamName("").Positions()))
+	name := string(stream.Owner())
 	return evtlog.StreamName(strings.TrimSuffix(name, string(evtlog.StreamName("").Dead())))
 }
 
@@ -348,7 +348,7 @@ func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archiv
 	if err != nil {
 		return nil, err
 	}
-	streams = slices.DeleteFunc(streams, func(s archive.Stream) bool { return s.Name.IsPositions() })
+	streams = slices.DeleteFunc(streams, func(s archive.Stream) bool { return s.Name.IsInternal() })
 	_, err = os.Stat(bucket)
 	if errors.Is(err, os.ErrNotExist) { // the source had no bucket
 		return streams, nil

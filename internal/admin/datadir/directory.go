@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/evtlog/evtlog"
@@ -223,7 +222,7 @@ func (d *Directory) Streams() (names []evtlog.StreamName, err error) {
 	streams, err := d.file.Streams()
 	for _, s := range streams {
 		// An empty stream has only its positions in the archive.
-		name := evtlog.StreamName(strings.TrimSuffix(string(s.Name), string(evtlog.StreamName("").Positions())))
+		name := s.Name.Owner()
 		if s.Floor.HasRecords(s.Watermark) && (name == s.Name || !name.IsDead()) {
 			names = append(names, name)
 		}

@@ -203,7 +203,7 @@ func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime
 			return nil, err
 		}
 		for _, s := range archived {
-			if s.Floor.HasRecords(s.Watermark) && !s.Name.IsPositions() {
+			if s.Floor.HasRecords(s.Watermark) && !s.Name.IsInternal() {
 				names = append(names, s.Name)
 			}
 		}

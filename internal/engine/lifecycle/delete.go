@@ -97,11 +97,10 @@ func (s Stream) delete(ctx context.Context) error {
 	if err := s.Redis.Delete(ctx); err != nil {
 		return err
 	}
-	if err := s.dropAll(ctx, s.name()); err != nil {
-		return err
-	}
-	if err := s.dropAll(ctx, s.name().Positions()); err != nil {
-		return err
+	for _, name := range []evtlog.StreamName{s.name().Deadlines(), s.name(), s.name().Positions()} {
+		if err := s.dropAll(ctx, name); err != nil {
+			return err
+		}
 	}
 	return s.upload(ctx)
 }
