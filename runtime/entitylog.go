@@ -59,6 +59,8 @@ func (l *entityLog) Name() evtlog.StreamName { return l.stream.name }
 
 func (l *entityLog) Logger() *slog.Logger { return l.stream.rt.cfg.Logger }
 
+func (l *entityLog) Now() time.Time { return l.stream.rt.Now() }
+
 func (l *entityLog) Expire() time.Duration { return l.stream.cfg.Expire }
 
 func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func() entitylog.Stats) (*supervise.Component, error) {

@@ -1,7 +1,7 @@
 // Package testclock lets package evtlogtest move one runtime's time forward.
 //
-// The clock affects only new IDs and the age of records. Timers, timeouts and leases use real time,
-// so that no component mistakes the jump for a failure.
+// The clock affects only new IDs, the age of records and the deadlines of entities. Timeouts and leases
+// use real time, so that no component mistakes the jump for a failure.
 package testclock
 
 import (

@@ -13,10 +13,16 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
+// SeqField is the record field that numbers a key's events from 1, so that a replay can detect
+// missing events. A record without this field was not written by an entity.
+const SeqField = "seq"
+
 // Log is the view of a stream that its entities use. It is safe for concurrent use.
 type Log interface {
 	Name() evtlog.StreamName
 	Logger() *slog.Logger
+	// Now returns the time with which deadlines are compared.
+	Now() time.Time
 	// Expire returns the age at which records are deleted, or zero if they never expire.
 	Expire() time.Duration
 	// Start starts the actor that routes calls to the entities, and registers stats as the source
