@@ -65,7 +65,7 @@ func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (
 // open starts the named round. It does nothing if the round is already in progress.
 func (g *game) open(ctx context.Context, name string) error {
 	written, err := g.rounds.Do(ctx, name, round.open)
-	g.announce(ctx, name, written...)
+	g.announce(ctx, name, written.Events...)
 	return err
 }
 
@@ -73,10 +73,10 @@ func (g *game) open(ctx context.Context, name string) error {
 // retried guess counts only once.
 func (g *game) guess(ctx context.Context, name, player, code string) error {
 	requestID := player + " " + code
-	written, _, err := g.rounds.DoOnce(ctx, name, requestID, func(r round) ([]event, error) {
+	written, err := g.rounds.DoOnce(ctx, name, requestID, func(r round) ([]event, error) {
 		return r.guess(player, code)
 	})
-	g.announce(ctx, name, written...)
+	g.announce(ctx, name, written.Events...)
 	return err
 }
 
@@ -87,7 +87,7 @@ func (g *game) settle(ctx context.Context, d evtlog.Delivery, e event) error {
 		return nil
 	}
 	written, err := g.rounds.Do(ctx, d.Key(), round.timeOut)
-	g.announce(ctx, d.Key(), written...)
+	g.announce(ctx, d.Key(), written.Events...)
 	return err
 }
 
@@ -99,7 +99,7 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 	}
 	beaten := message{ID: d.ID, To: guess.Beats, Round: d.Key(), By: guess.Player, Score: guess.Score}
 	written, err := g.inboxes.Do(ctx, beaten.To, beaten.ifNewer)
-	if len(written) > 0 {
+	if len(written.Events) > 0 {
 		g.announce(ctx, d.Key(), beaten)
 	}
 	return err

@@ -52,7 +52,9 @@ func (s *system) command(ctx context.Context, e entry) entry {
 	if e.IdempotencyKey == "" {
 		_, err = s.accounts.Do(ctx, e.Key, decide)
 	} else {
-		_, reply.Duplicate, err = s.accounts.DoOnce(ctx, e.Key, e.IdempotencyKey, decide)
+		var result entity.Result[account, posting]
+		result, err = s.accounts.DoOnce(ctx, e.Key, e.IdempotencyKey, decide)
+		reply.Duplicate = result.Duplicate
 	}
 	reply.Reply, _ = replyOf(err, id{})
 	if errors.Is(err, errDeclined) {

@@ -113,21 +113,21 @@ func Example_entitiesCart() {
 		log.Fatal(err)
 	}
 
-	events, err := carts.Do(ctx, "cart-1", addItem("tea"))
+	result, err := carts.Do(ctx, "cart-1", addItem("tea"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("appended %+v\n", events)
+	fmt.Printf("appended %+v\n", result.Events)
 
 	_, err = carts.Do(ctx, "cart-2", checkOut("bob"))
 	fmt.Println("cannot check out cart-2:", err)
 
 	for range 2 {
-		events, duplicate, err := carts.DoOnce(ctx, "cart-1", "request-7", addItem("honey"))
+		result, err := carts.DoOnce(ctx, "cart-1", "request-7", addItem("honey"))
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Printf("appended %+v, duplicate: %t\n", events, duplicate)
+		fmt.Printf("appended %+v, duplicate: %t\n", result.Events, result.Duplicate)
 	}
 
 	cart, _, err := carts.State(ctx, "cart-1")

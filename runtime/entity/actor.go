@@ -129,7 +129,7 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		return context.Cause(t.ctx)
 	}
 	h := e.history
-	d := &draft[S, E]{cfg: &e.cfg, key: h.key, state: h.state, count: h.count, decisions: make([]decision[S, E], 0, len(t.calls))}
+	d := h.newDraft(len(t.calls))
 	if err := d.addAll(t.calls); err != nil {
 		e.reportPanic(h.key, err)
 		return errRedraft
@@ -145,8 +145,8 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		return err
 	}
 	if duplicate {
-		t.calls[0].answer(result[S, E]{duplicate: true})
-		return nil
+		t.calls[0].duplicate = true
+		return errStale // the result must include the original events, which another process may have written
 	}
 	e.answer(d)
 	h.saveSnapshotIfDue(t.ctx)
@@ -161,8 +161,7 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (duplicate bool, err
 		return false, errRedraft
 	}
 	h := e.history
-	first := &d.records[0] // Append fills in the ID
-	id, duplicate, err := e.log.Append(t.ctx, h.key, h.last, t.calls[0].requestID, d.records)
+	_, duplicate, err = e.log.Append(t.ctx, h.key, h.last, t.calls[0].requestID, d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
 		e.queues.cancelWrite(t)
 		return false, errStale
@@ -172,7 +171,7 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (duplicate bool, err
 		return false, err
 	}
 	if !duplicate {
-		h.advance(d.state, len(d.records), first.ID, id)
+		h.advance(d.state, d.records)
 	}
 	return duplicate, nil
 }
@@ -200,7 +199,7 @@ func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
 func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (duplicate bool, err error) {
 	h := e.history
 	last := h.last
-	if requestID := t.calls[0].requestID; requestID != "" {
+	if requestID := t.calls[0].requestID; requestID != "" && !t.calls[0].duplicate {
 		duplicate, last, err = e.log.FindRequest(t.ctx, h.key, requestID)
 	} else if !fresh {
 		last, err = e.log.Last(t.ctx, h.key)
@@ -217,21 +216,16 @@ func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (duplicate bo
 	return false, h.waitCommitted(t.ctx)
 }
 
-// answer sets the result of each call in a validated draft. State calls receive the state after all
-// of the draft's events.
+// answer sets the result of each call in a validated draft.
 func (e *entity[S, E]) answer(d *draft[S, E]) {
-	h := e.history
 	for _, decided := range d.decisions {
 		switch {
 		case decided.failure != nil:
-			decided.call.answer(result[S, E]{err: e.failure(h.key, decided.failure)})
-		case decided.call.decide != nil:
-			decided.call.answer(result[S, E]{events: decided.events, err: decided.commandErr})
-		}
-	}
-	for _, decided := range d.decisions { // answer State calls last, because Clone may panic
-		if !decided.call.answered {
-			decided.call.answer(result[S, E]{state: new(e.cfg.Clone(h.state)), last: h.last})
+			decided.call.answer(result[S, E]{err: e.failure(d.key, decided.failure)})
+		case decided.commandErr != nil:
+			decided.call.answer(result[S, E]{err: decided.commandErr})
+		default:
+			decided.call.answer(d.resultOf(decided))
 		}
 	}
 }

@@ -5,7 +5,7 @@
 // which you pass to [Entities.Do], inspects the state and returns either new events or an error:
 //
 //	matches, err := entity.Start(ctx, stream, entity.Config[Match, Event]{Apply: (*Match).apply, Types: events})
-//	written, err := matches.Do(ctx, name, func(m Match) ([]Event, error) { return m.guess(player, code) })
+//	result, err := matches.Do(ctx, name, func(m Match) ([]Event, error) { return m.guess(player, code) })
 //
 // An entity is created on first use, and builds its state by replaying the key's records. It
 // appends a command's events only if the key has received no other record in the meantime.

@@ -39,9 +39,9 @@ func TestDoOnceRetryWritesNothing(t *testing.T) {
 	a.wantBalance("ada", 1)
 
 	a.wantWritten("bob", "r1", deposit(1)) // request IDs are scoped to a key
-	_, duplicate, err := a.DoOnce(t.Context(), "bob", "r2", withdraw(2))
-	if duplicate || err != errNoFunds { //nolint:errorlint // it is the same value
-		t.Fatal(duplicate, err)
+	r, err := a.DoOnce(t.Context(), "bob", "r2", withdraw(2))
+	if r.Duplicate || err != errNoFunds { //nolint:errorlint // it is the same value
+		t.Fatal(r.Duplicate, err)
 	}
 	b.do("bob", deposit(1))
 	a.wantWritten("bob", "r2", withdraw(2)) // a rejected request does not consume its ID
@@ -98,7 +98,7 @@ func depositUntilKilled(dir string) {
 	for key := range 8 {
 		callers.Go(func() {
 			for request := 0; ; request++ {
-				if _, _, err := accounts.DoOnce(ctx, fmt.Sprint(key), fmt.Sprint(request), deposit(1)); err != nil {
+				if _, err := accounts.DoOnce(ctx, fmt.Sprint(key), fmt.Sprint(request), deposit(1)); err != nil {
 					log.Fatal(err)
 				}
 				fmt.Println(key, request)
@@ -136,7 +136,7 @@ func TestDoOnceDeduplicatesAfterEmbeddedProcessIsKilled(t *testing.T) {
 		for request := range n {
 			p.wantDuplicate(key, fmt.Sprint(request), retryCommands[request%len(retryCommands)])
 		}
-		_, _, err := p.DoOnce(t.Context(), key, fmt.Sprint(n), deposit(1)) // the one that the kill has interrupted
+		_, err := p.DoOnce(t.Context(), key, fmt.Sprint(n), deposit(1)) // the one that the kill has interrupted
 		check(t, err)
 		p.wantBalance(key, n+1)
 	}
@@ -166,7 +166,7 @@ func TestDoOnceDeduplicatesAfterUncertainOutcome(t *testing.T) {
 			<-held
 			leave()
 		}()
-		if _, _, err := p.DoOnce(ctx, "ada", request, deposit(1)); !isUncertain(err) {
+		if _, err := p.DoOnce(ctx, "ada", request, deposit(1)); !isUncertain(err) {
 			t.Fatalf("the error is %v", err)
 		}
 		release()
@@ -205,7 +205,7 @@ func TestRetryOfErasedRequestReturnsErrNotArchived(t *testing.T) {
 	_, err := p.stream.Erase(wait.Context(t), "ada")
 	check(t, err)
 	for _, d := range []decide{deposit(1), withdraw(1)} {
-		_, _, err = p.DoOnce(wait.Context(t), "ada", "r1", d)
+		_, err = p.DoOnce(wait.Context(t), "ada", "r1", d)
 		wantError(t, err, evtlog.ErrNotArchived)
 	}
 	p.wantBalance("ada", 0)

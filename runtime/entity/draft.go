@@ -19,12 +19,17 @@ type draft[S, E any] struct {
 	key string
 	// state starts as the entity's state, and is cloned before the first event is applied.
 	state S
-	// count is the number of events that the key had before this draft.
-	count int64
+	// base is the entity's version before this draft.
+	base *version[S]
 
 	records   []evtlog.Record
 	bytes     int
 	decisions []decision[S, E]
+}
+
+// newDraft returns an empty draft with room for the given number of calls.
+func (h *history[S, E]) newDraft(calls int) *draft[S, E] {
+	return &draft[S, E]{cfg: &h.cfg, key: h.key, state: h.state, base: new(h.version), decisions: make([]decision[S, E], 0, calls)}
 }
 
 // decision is the provisional result of one call. It is returned to the caller only after the draft
@@ -35,6 +40,9 @@ type decision[S, E any] struct {
 	// commandErr is the error that the command returned. failure is any other error, such as a
 	// panic or an event that cannot be encoded.
 	commandErr, failure error
+	duplicate           bool
+	// end is the number of records in the draft after this call.
+	end int
 }
 
 func (d decision[S, E]) writes() bool { return len(d.events) > 0 }
@@ -67,25 +75,25 @@ func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
 // into this append.
 func (d *draft[S, E]) add(c *call[S, E]) bool {
 	if c.panicErr != nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, failure: c.panicErr})
+		d.addDecision(decision[S, E]{call: c, failure: c.panicErr})
 		return true
 	}
-	if c.decide == nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c})
+	if c.decide == nil || c.duplicate {
+		d.addDecision(decision[S, E]{call: c, duplicate: c.duplicate})
 		return true
 	}
 	events, commandErr := c.decide(d.cfg.Clone(d.state))
 	if commandErr != nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, commandErr: commandErr})
+		d.addDecision(decision[S, E]{call: c, commandErr: commandErr})
 		return true
 	}
 	if len(events) == 0 {
-		d.decisions = append(d.decisions, decision[S, E]{call: c})
+		d.addDecision(decision[S, E]{call: c})
 		return true
 	}
 	encoded, bytes, err := d.encode(events)
 	if err != nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, failure: err})
+		d.addDecision(decision[S, E]{call: c, failure: err})
 		return true
 	}
 	if !fitsInAppend(len(d.records)+len(encoded), d.bytes+bytes) {
@@ -99,8 +107,25 @@ func (d *draft[S, E]) add(c *call[S, E]) bool {
 		d.records = append(d.records, evtlog.Record{Fields: e.fields})
 	}
 	d.bytes += bytes
-	d.decisions = append(d.decisions, decision[S, E]{call: c, events: events})
+	d.addDecision(decision[S, E]{call: c, events: events})
 	return true
+}
+
+func (d *draft[S, E]) addDecision(decided decision[S, E]) {
+	decided.end = len(d.records)
+	d.decisions = append(d.decisions, decided)
+}
+
+// resultOf returns the result of a successful call. The draft's records must have been appended.
+func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
+	r := result[S, E]{Result: Result[S, E]{
+		Events: decided.events, ID: d.base.last, Duplicate: decided.duplicate,
+		cfg: d.cfg, base: &d.base.state, records: d.records[:decided.end],
+	}}
+	if decided.end > 0 {
+		r.ID = d.records[decided.end-1].ID
+	}
+	return r
 }
 
 func fitsInAppend(records, bytes int) bool {
@@ -118,7 +143,7 @@ type encodedEvent[E any] struct {
 func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, err error) {
 	encoded = make([]encodedEvent[E], len(events))
 	for i, event := range events {
-		seq := d.count + int64(len(d.records)+i+1)
+		seq := d.base.count + int64(len(d.records)+i+1)
 		fields, err := d.cfg.marshal(d.key, seq, event)
 		if err != nil {
 			return nil, 0, err

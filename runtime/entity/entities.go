@@ -65,10 +65,10 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 	return es, nil
 }
 
-// Do runs a command on the entity for key. It calls decide with a copy of the current state,
-// atomically appends the events that decide returns, and returns those events. A command may
-// produce up to 500 events with a total size of 1 MiB. If decide returns an error, Do writes
-// nothing and returns that error unchanged.
+// Do runs a command on the entity for key. It calls decide with a copy of the current state, and
+// atomically appends the events that decide returns. A command may produce up to 500 events with a
+// total size of 1 MiB. If decide returns an error, Do writes nothing and returns that error
+// unchanged.
 //
 // decide must not block, call an entity or have side effects. It may be called more than once, with
 // an outdated state, and even after Do has returned, but only a result based on the current state
@@ -85,32 +85,32 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 //     (Ordinary conflicts between concurrent writers are retried automatically.)
 //   - [evtlog.ErrUnknownType]: the type of a new or stored event is missing from Config.Types.
 //   - [evtlog.ErrStopped], the cause of ctx's cancellation, or an error from reading or appending.
-func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]E, error)) ([]E, error) {
+func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]E, error)) (Result[S, E], error) {
 	if decide == nil {
-		return nil, es.failure(key, errNoDecide)
+		return Result[S, E]{}, es.failure(key, errNoDecide)
 	}
 	r := es.call(ctx, key, &call[S, E]{decide: decide})
-	return r.events, r.err
+	return r.Result, r.err
 }
 
 // DoOnce is like [Entities.Do], but is safe to retry after any error and from any process. If an
-// earlier call with the same key and requestID wrote events, DoOnce writes nothing, and returns no
-// events and duplicate set to true, regardless of what decide returns now. A request whose command
+// earlier call with the same key and requestID wrote events, DoOnce writes nothing and sets
+// Result.Duplicate, regardless of what decide returns now. A request whose command
 // returned an error or no events is not remembered, so a retry is treated as a new request.
 //
 // requestID must not be empty, and needs to be unique only within the key. It is used as an
 // [evtlog.Precondition.IdempotencyKey], and is remembered for StreamConfig.IdempotencyWindow (five
 // minutes by default). If the original call's events have since been erased, DoOnce returns
 // [evtlog.ErrNotArchived].
-func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (events []E, duplicate bool, err error) {
+func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (Result[S, E], error) {
 	if decide == nil {
-		return nil, false, es.failure(key, errNoDecide)
+		return Result[S, E]{}, es.failure(key, errNoDecide)
 	}
 	if requestID == "" {
-		return nil, false, es.failure(key, errNoRequestID)
+		return Result[S, E]{}, es.failure(key, errNoRequestID)
 	}
 	r := es.call(ctx, key, &call[S, E]{decide: decide, requestID: requestID})
-	return r.events, r.duplicate, r.err
+	return r.Result, r.err
 }
 
 // State returns a copy of the key's current state, and the ID of the key's last record. Pass the ID
@@ -119,12 +119,19 @@ func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, dec
 //
 // State returns the same errors as [Entities.Do], except for [*evtlog.UncertainError].
 func (es *Entities[S, E]) State(ctx context.Context, key string) (S, evtlog.ID, error) {
+	var state S
 	r := es.call(ctx, key, &call[S, E]{})
 	if r.err != nil {
-		var none S
-		return none, evtlog.ID{}, r.err
+		return state, evtlog.ID{}, r.err
 	}
-	return *r.state, r.last, nil
+	err := supervise.Catch(func() error {
+		state = r.State()
+		return nil
+	})
+	if err != nil {
+		return state, evtlog.ID{}, es.failure(key, err)
+	}
+	return state, r.ID, nil
 }
 
 var (

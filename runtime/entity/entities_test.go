@@ -41,9 +41,9 @@ func TestDoWritesNumberedRecords(t *testing.T) {
 		t.Fatalf("a new key has %v, %s, %v", a, last, err)
 	}
 	p.do("bob", deposit(1))
-	events, err := p.Do(t.Context(), "ada", emit(deposited{5}, withdrawn{2}))
-	if err != nil || !slices.Equal(events, []event{deposited{5}, withdrawn{2}}) {
-		t.Fatal(events, err)
+	r, err := p.Do(t.Context(), "ada", emit(deposited{5}, withdrawn{2}))
+	if err != nil || !slices.Equal(r.Events, []event{deposited{5}, withdrawn{2}}) {
+		t.Fatal(r.Events, err)
 	}
 	record := evtlogtest.Records(t, p.stream)[2]
 	want := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("seq", "2"), evtlog.F("type", "withdrawn"), evtlog.F("data", `{"Amount":2}`)}
@@ -225,9 +225,9 @@ func TestDecideAndCallersGetCopies(t *testing.T) {
 		},
 	})
 	check(t, err)
-	events, err := games.Do(t.Context(), "g", func(players) ([]scored, error) { return []scored{{[]int{1}}}, nil })
+	r, err := games.Do(t.Context(), "g", func(players) ([]scored, error) { return []scored{{[]int{1}}}, nil })
 	check(t, err)
-	events[0].Points[0] = 2
+	r.Events[0].Points[0] = 2
 	_, err = games.Do(t.Context(), "g", func(p players) ([]scored, error) {
 		p["ada"][0] = 3
 		return nil, errNoFunds
@@ -403,7 +403,7 @@ func TestBadInputIsRejected(t *testing.T) {
 	p := oneProcess(t, config{})
 	second := func(_ any, err error) error { return err }
 	readOnly := evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: "bank/other", ReadOnly: true})
-	_, _, noRequest := p.DoOnce(t.Context(), "ada", "", deposit(1))
+	_, noRequest := p.DoOnce(t.Context(), "ada", "", deposit(1))
 	type hidden struct{ Inner [1]struct{ secret int } }
 	type open struct{ Value any }
 	for want, err := range map[string]error{

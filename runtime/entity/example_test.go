@@ -73,7 +73,8 @@ func Example() {
 		log.Fatal(err)
 	}
 	for _, player := range []string{"ada", "bob", "eve"} {
-		fmt.Println(tables.Do(ctx, "table-1", join(player)))
+		result, err := tables.Do(ctx, "table-1", join(player))
+		fmt.Println(result.Events, err)
 	}
 	table, _, err := tables.State(ctx, "table-1")
 	fmt.Println(table.Players, err)
@@ -95,11 +96,12 @@ func ExampleEntities_DoOnce() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(tables.DoOnce(ctx, "table-1", "request-1", join("ada")))
-	fmt.Println(tables.DoOnce(ctx, "table-1", "request-2", join("bob")))
-	fmt.Println(tables.DoOnce(ctx, "table-1", "request-2", join("bob")))
+	for _, player := range []string{"ada", "bob", "bob"} {
+		result, err := tables.DoOnce(ctx, "table-1", "request-of-"+player, join(player))
+		fmt.Println(result.Events, result.Duplicate, result.State().Players, err)
+	}
 	// Output:
-	// [{ada}] false <nil>
-	// [{bob}] false <nil>
-	// [] true <nil>
+	// [{ada}] false 1 <nil>
+	// [{bob}] false 2 <nil>
+	// [] true 2 <nil>
 }

@@ -174,17 +174,17 @@ func (p *process) stateError(key string) error {
 
 func (p *process) wantDuplicate(key, requestID string, d decide) {
 	p.t.Helper()
-	events, duplicate, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
-	if events != nil || !duplicate || err != nil {
-		p.t.Fatalf("the retry of %s gives %v, %t, %v", requestID, events, duplicate, err)
+	r, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
+	if r.Events != nil || !r.Duplicate || err != nil {
+		p.t.Fatalf("the retry of %s gives %v, %t, %v", requestID, r.Events, r.Duplicate, err)
 	}
 }
 
 func (p *process) wantWritten(key, requestID string, d decide) {
 	p.t.Helper()
-	events, duplicate, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
-	if len(events) == 0 || duplicate || err != nil {
-		p.t.Fatalf("the request %s gives %v, %t, %v", requestID, events, duplicate, err)
+	r, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
+	if len(r.Events) == 0 || r.Duplicate || err != nil {
+		p.t.Fatalf("the request %s gives %v, %t, %v", requestID, r.Events, r.Duplicate, err)
 	}
 }
 

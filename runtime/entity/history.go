@@ -28,6 +28,17 @@ type version[S any] struct {
 	endsUnnumbered bool
 }
 
+// include updates everything except the state with the key's next record.
+func (v *version[S]) include(record evtlog.Record) {
+	if v.count == 0 {
+		v.first = record.ID
+	}
+	v.count++
+	v.last = record.ID
+	_, numbered := record.Get(seqField)
+	v.endsUnnumbered = !numbered
+}
+
 // history keeps an entity's in-memory state consistent with the log. Only events that were stored
 // in the log are applied. Records can later disappear through expiry, erasure or data loss in
 // Redis, so history discards and rebuilds the state when it finds that the first or the last record
@@ -146,7 +157,7 @@ func (h *history[S, E]) replayOrRebuild(ctx context.Context) error {
 }
 
 func (h *history[S, E]) replay(ctx context.Context) error {
-	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero()}
+	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero(), ownsState: h.count == 0}
 	after := h.last.Prev()
 	if h.last.IsZero() {
 		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
@@ -177,16 +188,13 @@ func (h *history[S, E]) readAfter(ctx context.Context, after evtlog.ID, r *repla
 	return nil
 }
 
-// advance adopts the state that results from appending n records, whose IDs range from first to
-// last.
-func (h *history[S, E]) advance(state S, n int, first, last evtlog.ID) {
-	if h.count == 0 {
-		h.first = first
+// advance adopts the state that results from the records of a successful append.
+func (h *history[S, E]) advance(state S, records []evtlog.Record) {
+	for _, record := range records {
+		h.include(record)
 	}
 	h.state = state
-	h.endsUnnumbered = false
-	h.last, h.durableID = last, last
-	h.count += int64(n)
+	h.durableID = h.last
 }
 
 // waitCommitted waits until the state's last record meets the stream's durability setting. The
@@ -215,6 +223,8 @@ type replay[S, E any] struct {
 	// foundLast is true once the read has returned the version's last record, which must come
 	// first.
 	foundLast bool
+	// ownsState is true once the state has been copied. Earlier results still refer to the original.
+	ownsState bool
 	// gap is a range of removed records that may have included this key. It is cleared when a later
 	// sequence number proves that the key lost nothing.
 	gap *evtlog.GapError
@@ -234,14 +244,12 @@ func (r *replay[S, E]) add(record evtlog.Record) error {
 	if err != nil {
 		return err
 	}
-	r.cfg.Apply(&r.state, event)
-	if r.count == 0 {
-		r.first = record.ID
+	if !r.ownsState {
+		r.state = r.cfg.Clone(r.state)
+		r.ownsState = true
 	}
-	r.count++
-	r.last = record.ID
-	_, numbered := record.Get(seqField)
-	r.endsUnnumbered = !numbered
+	r.cfg.Apply(&r.state, event)
+	r.include(record)
 	return nil
 }
 

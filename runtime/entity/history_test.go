@@ -227,14 +227,14 @@ func TestCommitResultsNeverDependOnUnarchivedRecords(t *testing.T) {
 		<-held
 		leave()
 	}()
-	if _, _, err := a.DoOnce(ctx, "ada", "r2", withdraw(1)); !isUncertain(err) {
+	if _, err := a.DoOnce(ctx, "ada", "r2", withdraw(1)); !isUncertain(err) {
 		t.Fatalf("the error is %v", err)
 	}
 	for _, p := range []*process{a, b} {
 		for name, call := range map[string]func(context.Context) error{
 			"State":     func(ctx context.Context) error { _, _, err := p.State(ctx, "ada"); return err },
 			"a refusal": func(ctx context.Context) error { _, err := p.Do(ctx, "ada", withdraw(1)); return err },
-			"a retry":   func(ctx context.Context) error { _, _, err := p.DoOnce(ctx, "ada", "r2", withdraw(1)); return err },
+			"a retry":   func(ctx context.Context) error { _, err := p.DoOnce(ctx, "ada", "r2", withdraw(1)); return err },
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			if err := call(ctx); err == nil || errors.Is(err, errNoFunds) {

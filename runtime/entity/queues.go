@@ -28,8 +28,10 @@ type call[S, E any] struct {
 	done   chan struct{}
 	result result[S, E]
 
-	// The next two fields belong to the entity during a turn, and to queues at other times.
+	// The next fields belong to the entity during a turn, and to queues at other times.
 	answered bool
+	// duplicate is true if an earlier call is known to have written the events.
+	duplicate bool
 	// panicErr is set if the command or Apply panicked on the entity's current state.
 	panicErr error
 
@@ -43,11 +45,8 @@ type call[S, E any] struct {
 }
 
 type result[S, E any] struct {
-	events    []E
-	duplicate bool
-	state     *S
-	last      evtlog.ID
-	err       error
+	Result[S, E]
+	err error
 }
 
 // answer sets the call's result. The caller is not woken until the turn ends, so that the caller's

@@ -30,8 +30,9 @@ type Log interface {
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 
 	// Append appends records atomically if the key's newest record is still last. The records must
-	// contain the key field, and the caller must not use them afterwards. requestID is an optional
-	// idempotency key. If it was used before, the append is a duplicate even if its records differ.
+	// contain the key field, and Append sets their IDs. After an error, the caller must not use them.
+	// requestID is an optional idempotency key. If it was used before, the append is a duplicate even
+	// if its records differ.
 	Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error)
 	// FindRequest reports whether requestID was used before, without writing anything. If it was
 	// not, last is the ID of the key's newest record. FindRequest waits for the earlier appends of
