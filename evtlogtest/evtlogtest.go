@@ -161,11 +161,12 @@ func Records(t testing.TB, log *runtime.Stream) []evtlog.Record {
 }
 
 // Delivery returns a delivery with the given fields, for a test that calls a handler directly. The
-// delivery has a unique ID, the group "test" and an Attempts of 1. The test may change any of these
-// fields.
+// delivery has a unique ID, the group "test" and an Attempts of 1. Its Source is [evtlog.Archived], so
+// that [entity.Entities.DoFor] does not wait for a record that was never appended. The test may
+// change any of these fields.
 func Delivery(stream evtlog.StreamName, fields ...evtlog.Field) evtlog.Delivery {
 	return evtlog.Delivery{
-		Record: evtlog.Record{ID: nextID(), Fields: fields},
+		Record: evtlog.Record{ID: nextID(), Fields: fields, Source: evtlog.Archived},
 		Stream: stream, Group: "test", Attempts: 1,
 	}
 }

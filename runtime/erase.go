@@ -26,6 +26,9 @@ import (
 // After Erase has returned, no new read, follower or delivery in this runtime returns the records.
 // Other processes stop returning them within three seconds.
 //
+// An erased entity forgets which effects it has received through DoFor, so a redelivery or a seek
+// would recreate its key. Make the commands of those effects refuse unknown keys.
+//
 // If another Redis client has written a matching entry whose ID or size evtlog does not support,
 // Erase removes everything else and returns an error that names the entry.
 //

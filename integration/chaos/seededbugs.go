@@ -161,7 +161,7 @@ var sourceBugs = map[string]sourceBug{
 	// An entity refuses, and answers a read, without asking the log.
 	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
 	// An entity takes the last ID of a conflict, and does not read the records before it.
-	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.cancelWrite(t)", `TEXT
+	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.endWrite(t)", `TEXT
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
 		h.last = conflict.Last
 		return false, errRedraft

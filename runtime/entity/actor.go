@@ -24,8 +24,8 @@ var (
 	// errStale means that the key's last record in the log differs from the one that the draft was
 	// based on.
 	errStale = errors.New("the state is stale")
-	// errRedraft means that the draft must be rebuilt from the same state, because one of its calls
-	// panicked or was abandoned.
+	// errRedraft means that the draft must be rebuilt without reading the log, because one of its
+	// calls failed or was abandoned, or because a deadline has fired.
 	errRedraft = errors.New("the draft must be rebuilt")
 	// errGoexit is the result of a turn in which application code called runtime.Goexit, as t.Fatal
 	// does.
@@ -70,9 +70,7 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 	if err != nil {
 		e.failUnanswered(q.key, t, err)
 	}
-	if _, ok := errors.AsType[*supervise.PanicError](err); ok {
-		e.reportPanic(q.key, err)
-	}
+	e.reportIfPanic(q.key, err)
 	more := e.queues.endTurn(q, e.failure)
 	if more {
 		c.Send(c.Self(), q)
@@ -82,7 +80,10 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 	}
 }
 
-func (e *entity[S, E]) reportPanic(key string, err error) {
+func (e *entity[S, E]) reportIfPanic(key string, err error) {
+	if _, ok := errors.AsType[*supervise.PanicError](err); !ok {
+		return
+	}
 	e.panicErr = err
 	e.log.Logger().Error("entity panicked, restarting", "stream", e.log.Name(), "key", key, "err", err, supervise.StackAttr(err))
 }
@@ -98,6 +99,7 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 	if err != nil {
 		return err
 	}
+	t.now = e.log.Now()
 	for readsWithoutProgress := 0; readsWithoutProgress < maxReadsWithoutProgress; {
 		err := e.attempt(t, fresh)
 		if errors.Is(err, errRedraft) {
@@ -115,7 +117,7 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 		}
 		fresh = true
 		for _, c := range t.calls {
-			c.panicErr = nil // the stale state may have caused the panic, so run the command again
+			c.draftErr = nil // the stale state may have caused the error, so run the command again
 		}
 	}
 	return errNoProgress
@@ -129,15 +131,21 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		return context.Cause(t.ctx)
 	}
 	h := e.history
-	d := h.newDraft(len(t.calls))
+	d := h.newDraft(t)
+	if err := e.fireOverdue(t, d, fresh); err != nil {
+		return err
+	}
+	if err := h.markDuplicates(t.ctx, t.calls); err != nil {
+		return err
+	}
 	if err := d.addAll(t.calls); err != nil {
-		e.reportPanic(h.key, err)
+		e.reportIfPanic(h.key, err)
 		return errRedraft
 	}
 	var duplicate bool
 	var err error
 	if len(d.records) > 0 {
-		duplicate, err = e.write(t, d)
+		duplicate, err = e.write(t, d, t.calls[0].requestID)
 	} else {
 		duplicate, err = e.confirmUnwritten(t, fresh)
 	}
@@ -155,15 +163,16 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 
 // write appends the draft's records and, on success, adopts the draft's state. duplicate is true if
 // the request ID had already been used, in which case nothing is written.
-func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (duplicate bool, err error) {
+func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E], requestID string) (duplicate bool, err error) {
 	begun := e.queues.beginWrite(t, d.decisions)
 	if !begun {
 		return false, errRedraft
 	}
 	h := e.history
-	_, duplicate, err = e.log.Append(t.ctx, h.key, h.last, t.calls[0].requestID, d.records)
+	d.markDeadline()
+	_, duplicate, err = e.log.Append(t.ctx, h.key, h.last, requestID, d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
-		e.queues.cancelWrite(t)
+		e.queues.endWrite(t)
 		return false, errStale
 	}
 	if err != nil {

@@ -12,5 +12,8 @@
 // Otherwise it reads the newer records and runs the command again. Any number of processes can
 // therefore serve the same key, but commands must not have side effects.
 //
+// Entities affect each other through consumer groups, whose handlers call [Entities.DoFor] to apply
+// each record's effect exactly once. [Config.Deadline] gives an entity a durable timer.
+//
 // See docs/develop/entities.md for recipes and limits.
 package entity

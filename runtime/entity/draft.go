@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
+	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 // draft accumulates the results of several calls to one entity, so that their events can be written
@@ -22,14 +27,34 @@ type draft[S, E any] struct {
 	// base is the entity's version before this draft.
 	base *version[S]
 
-	records   []evtlog.Record
-	bytes     int
+	// now is the time with which deadlines are compared, and expire is the stream's Expire setting.
+	now    time.Time
+	expire time.Duration
+	// removedThrough is the newest ID at which a record of the key may have expired or been trimmed.
+	removedThrough evtlog.ID
+	// deadline and baseDeadline are the deadlines of state and of base.
+	deadline, baseDeadline time.Time
+	// watch starts the watchdog for application code.
+	watch func(running *call[S, E]) (stop func())
+
+	records []evtlog.Record
+	bytes   int
+	// full is true once some events did not fit into the append.
+	full      bool
 	decisions []decision[S, E]
+	// causes lists the effects in records, and newSources lists their sources that base does not have.
+	causes     []cause
+	newSources []string
 }
 
-// newDraft returns an empty draft with room for the given number of calls.
-func (h *history[S, E]) newDraft(calls int) *draft[S, E] {
-	return &draft[S, E]{cfg: &h.cfg, key: h.key, state: h.state, base: new(h.version), decisions: make([]decision[S, E], 0, calls)}
+// newDraft returns an empty draft for a turn.
+func (h *history[S, E]) newDraft(t *turn[S, E]) *draft[S, E] {
+	return &draft[S, E]{
+		cfg: &h.cfg, key: h.key, state: h.state, base: new(h.version),
+		now: t.now, expire: h.log.Expire(), watch: h.watch,
+		removedThrough: evtid.Later(h.removedThrough, h.checkedRemovals.Through),
+		decisions:      make([]decision[S, E], 0, len(t.calls)),
+	}
 }
 
 // decision is the provisional result of one call. It is returned to the caller only after the draft
@@ -41,95 +66,133 @@ type decision[S, E any] struct {
 	// panic or an event that cannot be encoded.
 	commandErr, failure error
 	duplicate           bool
-	// end is the number of records in the draft after this call.
-	end int
+	// end and deadline are the draft's number of records and its deadline after this call.
+	end      int
+	deadline time.Time
 }
 
 func (d decision[S, E]) writes() bool { return len(d.events) > 0 }
 
-// addAll runs the calls' commands in order until the append is full. Each command sees the effects
-// of the previous ones. If application code panics, addAll marks the responsible call and returns
-// the panic as an error. The caller must then build a new draft, which fails that call without
-// running it.
+// addAll runs the calls' commands in order, until the append is full or a deadline must fire first.
+// Each command sees the effects of the previous ones. If a call makes the draft's state unusable,
+// addAll marks that call and returns the reason. The caller must then build a new draft, which fails
+// the call without running it.
 func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
-	var current *call[S, E]
-	err := supervise.Catch(func() error {
-		for _, current = range calls {
-			if current.abandoned.Load() {
-				continue
-			}
-			added := d.add(current)
-			if !added {
-				break
-			}
+	for _, c := range calls {
+		if d.full || d.isOverdue() {
+			break
 		}
-		return nil
-	})
-	if err != nil {
-		current.panicErr = err
+		if err := d.add(c); err != nil {
+			c.draftErr = err
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-// add runs one call's command and records the result. It returns false if the events do not fit
-// into this append.
-func (d *draft[S, E]) add(c *call[S, E]) bool {
-	if c.panicErr != nil {
-		d.addDecision(decision[S, E]{call: c, failure: c.panicErr})
-		return true
+// add records the result of one call, and runs its command if necessary.
+func (d *draft[S, E]) add(c *call[S, E]) error {
+	switch {
+	case c.abandoned.Load():
+	case c.duplicate || slices.Contains(d.causes, c.cause):
+		d.addDecision(decision[S, E]{call: c, duplicate: true})
+	case c.draftErr != nil:
+		d.addDecision(decision[S, E]{call: c, failure: c.draftErr})
+	case c.decide == nil:
+		d.addDecision(decision[S, E]{call: c})
+	default:
+		return d.run(c, func() error { return d.addCommand(c) })
 	}
-	if c.decide == nil || c.duplicate {
-		d.addDecision(decision[S, E]{call: c, duplicate: c.duplicate})
-		return true
+	return nil
+}
+
+// run calls application code under the watchdog, and returns a panic as an error. c is nil unless the
+// code belongs to a call.
+func (d *draft[S, E]) run(c *call[S, E], code func() error) error {
+	stop := d.watch(c)
+	defer stop()
+	return supervise.Catch(code)
+}
+
+// addCommand runs a command and records the result. If the events do not fit into this append, the
+// call remains undecided.
+func (d *draft[S, E]) addCommand(c *call[S, E]) error {
+	if c.isEffect() {
+		if err := d.checkNewEffect(c.cause); err != nil {
+			d.addDecision(decision[S, E]{call: c, failure: err})
+			return nil
+		}
 	}
 	events, commandErr := c.decide(d.cfg.Clone(d.state))
 	if commandErr != nil {
 		d.addDecision(decision[S, E]{call: c, commandErr: commandErr})
-		return true
+		return nil
 	}
 	if len(events) == 0 {
 		d.addDecision(decision[S, E]{call: c})
-		return true
+		return nil
 	}
-	encoded, bytes, err := d.encode(events)
+	encoded, err := d.encode(events, c.cause)
 	if err != nil {
 		d.addDecision(decision[S, E]{call: c, failure: err})
-		return true
+		return nil
 	}
-	if !fitsInAppend(len(d.records)+len(encoded), d.bytes+bytes) {
-		return false
+	if !d.hasRoomFor(encoded) {
+		d.full = true
+		return nil
 	}
+	previous := d.deadline
+	d.apply(encoded)
+	if c.isEffect() {
+		d.addCause(c.cause)
+	}
+	d.addDecision(decision[S, E]{call: c, events: events})
+	return d.checkExpiry(previous)
+}
+
+// apply adds events to the draft. Applying them before the append ensures that an event that makes
+// Apply panic is never stored.
+func (d *draft[S, E]) apply(encoded []encodedEvent[E]) {
 	if len(d.records) == 0 {
 		d.state = d.cfg.Clone(d.state)
 	}
 	for _, e := range encoded {
-		d.cfg.Apply(&d.state, e.decoded) // apply before appending, so that an event that makes Apply panic is never stored
+		d.cfg.Apply(&d.state, e.decoded)
 		d.records = append(d.records, evtlog.Record{Fields: e.fields})
 	}
-	d.bytes += bytes
-	d.addDecision(decision[S, E]{call: c, events: events})
-	return true
+	d.bytes += encodedSize(encoded)
+	d.updateDeadline()
 }
 
 func (d *draft[S, E]) addDecision(decided decision[S, E]) {
 	decided.end = len(d.records)
+	decided.deadline = d.deadline
 	d.decisions = append(d.decisions, decided)
 }
 
 // resultOf returns the result of a successful call. The draft's records must have been appended.
 func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
-	r := result[S, E]{Result: Result[S, E]{
+	r := result[S, E]{deadline: decided.deadline, Result: Result[S, E]{
 		Events: decided.events, ID: d.base.last, Duplicate: decided.duplicate,
 		cfg: d.cfg, base: &d.base.state, records: d.records[:decided.end],
 	}}
 	if decided.end > 0 {
 		r.ID = d.records[decided.end-1].ID
+	} else {
+		r.beforeUnnumbered = d.base.beforeUnnumbered
 	}
 	return r
 }
 
+// maxAppendBytes leaves room for the mark of a deadline.
+const maxAppendBytes = evtlog.MaxRecordBytes - deadlines.MaxFieldBytes
+
 func fitsInAppend(records, bytes int) bool {
-	return records <= wire.MaxAtomicRecords && bytes <= evtlog.MaxRecordBytes
+	return records <= wire.MaxAtomicRecords && bytes <= maxAppendBytes
+}
+
+func (d *draft[S, E]) hasRoomFor(encoded []encodedEvent[E]) bool {
+	return fitsInAppend(len(d.records)+len(encoded), d.bytes+encodedSize(encoded))
 }
 
 // encodedEvent holds an event's record fields, and the event decoded back from those fields.
@@ -139,33 +202,44 @@ type encodedEvent[E any] struct {
 	decoded E
 }
 
-// encode encodes events, numbering them to follow the records already in the draft.
-func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, err error) {
-	encoded = make([]encodedEvent[E], len(events))
+func encodedSize[E any](encoded []encodedEvent[E]) (bytes int) {
+	for _, e := range encoded {
+		bytes += evtlog.Size(e.fields)
+	}
+	return bytes
+}
+
+// encode encodes events, numbering them to follow the records already in the draft. Unless c is zero,
+// the last event names c as its cause.
+func (d *draft[S, E]) encode(events []E, c cause) ([]encodedEvent[E], error) {
+	encoded := make([]encodedEvent[E], len(events))
 	for i, event := range events {
 		seq := d.base.count + int64(len(d.records)+i+1)
 		fields, err := d.cfg.marshal(d.key, seq, event)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		decoded, err := d.cfg.unmarshal(evtlog.Record{Fields: fields})
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		encoded[i] = encodedEvent[E]{fields, decoded}
-		bytes += evtlog.Size(fields)
 	}
-	if !fitsInAppend(len(events), bytes) {
-		return nil, 0, fmt.Errorf("%w: the command returned %d events of %d bytes in total, but the limits are %d events and %d bytes; split the command",
-			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, evtlog.MaxRecordBytes)
+	if !c.id.IsZero() {
+		last := &encoded[len(encoded)-1]
+		last.fields = append(last.fields, c.field())
 	}
-	return encoded, bytes, nil
+	if bytes := encodedSize(encoded); !fitsInAppend(len(events), bytes) {
+		return nil, fmt.Errorf("%w: the command returned %d events of %d bytes in total, but the limits are %d events and %d bytes; split the command",
+			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, maxAppendBytes)
+	}
+	return encoded, nil
 }
 
 // marshal returns the record fields for an event. seq is the event's sequence number within its
 // key.
 func (c *Config[S, E]) marshal(key string, seq int64, event E) ([]evtlog.Field, error) {
-	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(seqField, strconv.FormatInt(seq, 10))
+	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(entitylog.SeqField, strconv.FormatInt(seq, 10))
 	if c.Types == nil {
 		data, err := evtlog.Marshal(event)
 		return append([]evtlog.Field{keyed, numbered}, data...), err

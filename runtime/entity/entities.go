@@ -20,6 +20,7 @@ import (
 // A call is added to its key's queue (queues.go) and wakes the key's actor (actor.go), which the
 // router spawns and stops (router.go). The actor runs the waiting commands on a copy of the state
 // (draft.go) and appends their events. history.go and snapshot.go rebuild the state from the log.
+// effects.go and deadline.go add exactly-once effects and timers, and watchdog.go breaks call cycles.
 
 // Entities routes calls to the entities of one stream, with one entity per key. S is the type of an
 // entity's state, and E is the type of its events. Create an Entities with [Start].
@@ -33,6 +34,8 @@ type Entities[S, E any] struct {
 	router *supervise.Component
 	// snapshotVersion combines Config.Snapshot with a hash of the type S.
 	snapshotVersion string
+	// commandLimit is maxCommandTime, except in tests.
+	commandLimit time.Duration
 }
 
 // Start enables entities for a stream. Call it once per stream in each process, and share the
@@ -49,7 +52,7 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 	cfg = cfg.withDefaults()
 	es := &Entities[S, E]{
 		cfg: cfg, log: bridge.EntityLog(stream).(entitylog.Log), queues: newQueues[S, E](cfg.MaxActive),
-		snapshotVersion: cfg.Snapshot + " " + state.hash,
+		snapshotVersion: cfg.Snapshot + " " + state.hash, commandLimit: maxCommandTime,
 	}
 	router, err := es.log.Start(ctx, supervise.Spec{
 		Name: "entities", Stage: supervise.Entities, New: es.newRouter,
@@ -72,7 +75,8 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 //
 // decide must not block, call an entity or have side effects. It may be called more than once, with
 // an outdated state, and even after Do has returned, but only a result based on the current state
-// is used. A panic in decide or Apply fails only this call.
+// is used. A panic in decide or Apply fails only this call. Once decide has run for five seconds,
+// the key's other calls fail until decide returns, so that a cycle of calls cannot hang.
 //
 // After an [*evtlog.UncertainError], the events may have been written. Use [Entities.DoOnce] for
 // commands that you need to retry safely. Any other error means that the call wrote nothing:
@@ -156,10 +160,18 @@ func (es *Entities[S, E]) call(ctx context.Context, key string, c *call[S, E]) r
 	es.notify(q, next)
 	select {
 	case <-c.done:
-		return c.result
+		return es.outcome(q.key, c)
 	case <-ctx.Done():
 		return es.abandon(q, c, context.Cause(ctx))
 	}
+}
+
+// outcome returns the result of a call whose done channel is closed.
+func (es *Entities[S, E]) outcome(key string, c *call[S, E]) result[S, E] {
+	if c.blocked {
+		return result[S, E]{err: es.failure(key, errBlocked)}
+	}
+	return c.result
 }
 
 // notify wakes the key's actor or asks the router to spawn it. A busy actor needs no message.
@@ -181,7 +193,7 @@ func (es *Entities[S, E]) abandon(q *queue[S, E], c *call[S, E], cause error) re
 	}
 	select {
 	case <-c.done:
-		return c.result
+		return es.outcome(q.key, c)
 	default:
 	}
 	if writing {
@@ -224,6 +236,22 @@ type Config[S, E any] struct {
 	// Clone returns a deep copy of a state. It is required if S contains a map, a slice, a pointer
 	// or an interface.
 	Clone func(S) S
+	// Deadline returns the time at which OnDeadline is due, or the zero time if the state has no
+	// timer. For a state with several timers, return the earliest. Deadline must depend only on the
+	// state, and must not modify it. Set both Deadline and OnDeadline, or neither.
+	//
+	// A deadline is compared with [runtime.Runtime.Now], and fires once, even if the entity is not in
+	// memory or the process was down at that time. A key without records has no deadline. In a stream
+	// with Expire, a command fails if it sets a deadline beyond the expiry of the key's first record.
+	Deadline func(S) time.Time
+	// OnDeadline returns the events for a deadline that has passed. The entity appends them before
+	// it serves any further call, including State. Like a command, OnDeadline receives a copy of the
+	// state, may run more than once, and must not block or have side effects.
+	//
+	// The events must clear the deadline or move it forward, so they must cover all timers that share
+	// that time. Otherwise nothing is written, and the key's calls fail. If the next deadline has
+	// passed too, OnDeadline is called again.
+	OnDeadline func(state S, now time.Time) []E
 	// Snapshot enables snapshots if it is not empty. Its value is a version label for Apply, such
 	// as "1", and snapshots with a different label are ignored. Change the label whenever Apply
 	// would build a different state from the same events. Changes to the type S are detected
@@ -254,6 +282,10 @@ func (c Config[S, E]) check(state shape) error {
 		return &evtlog.ConfigError{Field: "Clone", Reason: "required because copies of the state would share " + state.sharedField, Hint: "set it to a function that makes a deep copy"}
 	case c.Snapshot != "" && state.lostField != "":
 		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
+	case c.Deadline != nil && c.OnDeadline == nil:
+		return &evtlog.ConfigError{Field: "OnDeadline", Reason: "required when Deadline is set", Hint: "set it to the function that returns the events of a deadline"}
+	case c.Deadline == nil && c.OnDeadline != nil:
+		return &evtlog.ConfigError{Field: "Deadline", Reason: "required when OnDeadline is set", Hint: "set it to the function that returns the deadline of a state"}
 	case c.Idle < 0:
 		return &evtlog.ConfigError{Field: "Idle", Value: c.Idle.String(), Reason: "must not be negative"}
 	case c.MaxActive < 0:

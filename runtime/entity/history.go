@@ -7,13 +7,11 @@ import (
 	"strconv"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
-
-// seqField is the record field that numbers a key's events from 1, so that a replay can detect
-// missing events.
-const seqField = "seq"
 
 // errLastRecordMissing means that the last record applied to a state is no longer in the log.
 var errLastRecordMissing = errors.New("the last record applied to the state is no longer in the log")
@@ -26,6 +24,20 @@ type version[S any] struct {
 	first, last evtlog.ID
 	// endsUnnumbered is true if the newest event has no sequence number, because no entity wrote it.
 	endsUnnumbered bool
+	// beforeUnnumbered is the ID of the newest numbered event if endsUnnumbered is true, and otherwise
+	// zero. A recovery can undo that event although the later, unnumbered events survive.
+	beforeUnnumbered evtlog.ID
+	// removedThrough is the end of the newest gap that a replay has crossed. The gap may have contained
+	// effects, because a key that has lost all its records starts again at sequence number 1.
+	removedThrough evtlog.ID
+	causes         map[string]*causeCache // by cause.source
+	marked         markedDeadline
+}
+
+// isNumbered reports whether a record has a sequence number, which means that an entity wrote it.
+func isNumbered(record evtlog.Record) bool {
+	_, numbered := record.Get(entitylog.SeqField)
+	return numbered
 }
 
 // include updates everything except the state with the key's next record.
@@ -33,10 +45,21 @@ func (v *version[S]) include(record evtlog.Record) {
 	if v.count == 0 {
 		v.first = record.ID
 	}
+	numbered := isNumbered(record)
+	if numbered {
+		v.beforeUnnumbered = evtlog.ID{}
+	} else if !v.endsUnnumbered {
+		v.beforeUnnumbered = v.last
+	}
+	v.endsUnnumbered = !numbered
 	v.count++
 	v.last = record.ID
-	_, numbered := record.Get(seqField)
-	v.endsUnnumbered = !numbered
+	if c, ok := causeOf(record); ok {
+		v.rememberCause(c)
+	}
+	if mark, ok := deadlines.MarkOf(record); ok {
+		v.marked = markedDeadline{At: mark.At, ID: record.ID}
+	}
 }
 
 // history keeps an entity's in-memory state consistent with the log. Only events that were stored
@@ -76,7 +99,12 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 		}
 	}
 	if mayBeRemoved(h.first, h.checkedRemovals, removals) {
-		if err := h.checkFirst(ctx); err != nil {
+		if err := h.discardIfMissing(ctx, h.first); err != nil {
+			return false, err
+		}
+	}
+	if !h.beforeUnnumbered.IsZero() {
+		if err := h.discardIfMissing(ctx, h.beforeUnnumbered); err != nil {
 			return false, err
 		}
 	}
@@ -96,9 +124,9 @@ func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 	return before.Erasures != now.Erasures || !now.Through.Less(id)
 }
 
-// checkFirst discards the state if its first record is no longer in the log.
-func (h *history[S, E]) checkFirst(ctx context.Context) error {
-	for _, err := range h.log.Read(ctx, h.key, evtlog.Window{After: h.first.Prev(), To: h.first}) {
+// discardIfMissing discards the state if the record with the given ID is no longer in the log.
+func (h *history[S, E]) discardIfMissing(ctx context.Context, id evtlog.ID) error {
+	for _, err := range h.log.Read(ctx, h.key, evtlog.Window{After: id.Prev(), To: id}) {
 		if err == nil {
 			return nil
 		}
@@ -162,10 +190,11 @@ func (h *history[S, E]) replay(ctx context.Context) error {
 	if h.last.IsZero() {
 		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
 	}
-	err := h.readAfter(ctx, after, &r)
+	err := h.read(ctx, evtlog.Window{After: after}, r.add)
 	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
 		r.gap = gap // later sequence numbers reveal whether the gap contained records of this key
-		err = h.readAfter(ctx, gap.To, &r)
+		h.removedThrough = evtid.Later(h.removedThrough, gap.To)
+		err = h.read(ctx, evtlog.Window{After: gap.To}, r.add)
 	}
 	if !r.unverifiedID.IsZero() {
 		h.discardState()
@@ -176,12 +205,12 @@ func (h *history[S, E]) replay(ctx context.Context) error {
 	return r.checkComplete()
 }
 
-func (h *history[S, E]) readAfter(ctx context.Context, after evtlog.ID, r *replay[S, E]) error {
-	for record, err := range h.log.Read(ctx, h.key, evtlog.Window{After: after}) {
+func (h *history[S, E]) read(ctx context.Context, w evtlog.Window, visit func(evtlog.Record) error) error {
+	for record, err := range h.log.Read(ctx, h.key, w) {
 		if err != nil {
 			return err
 		}
-		if err := r.add(record); err != nil {
+		if err := visit(record); err != nil {
 			return err
 		}
 	}
@@ -254,7 +283,7 @@ func (r *replay[S, E]) add(record evtlog.Record) error {
 }
 
 func (r *replay[S, E]) checkSequence(record evtlog.Record) error {
-	text, numbered := record.Get(seqField)
+	text, numbered := record.Get(entitylog.SeqField)
 	if !numbered {
 		if r.gap != nil {
 			r.unverifiedID = record.ID
@@ -265,7 +294,7 @@ func (r *replay[S, E]) checkSequence(record evtlog.Record) error {
 	isNew := err == nil && seq > r.count
 	switch {
 	case !isNew:
-		return fmt.Errorf("%w: record %s has %s %.40q but is event %d of its key, so its writer missed an earlier event; use another key, or erase this key if the stream has a bucket", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
+		return fmt.Errorf("%w: record %s has %s %.40q but is event %d of its key, so its writer missed an earlier event; use another key, or erase this key if the stream has a bucket", evtlog.ErrConflict, record.ID, entitylog.SeqField, text, r.count+1)
 	case seq > r.count+1:
 		return fmt.Errorf("%w: record %s is event %d of its key, but the log contains only %d before it (the others expired, or were trimmed or erased); use another key, or erase this key if the stream has a bucket", evtlog.ErrGap, record.ID, seq, r.count)
 	}
@@ -280,7 +309,7 @@ func (r *replay[S, E]) checkComplete() error {
 		return errLastRecordMissing
 	}
 	if !r.unverifiedID.IsZero() {
-		return fmt.Errorf("%w: record %s has no field %q, so earlier events of the key may have been removed with the records up to %s; use another key, or erase this key if the stream has a bucket", evtlog.ErrGap, r.unverifiedID, seqField, r.gap.To)
+		return fmt.Errorf("%w: record %s has no field %q, so earlier events of the key may have been removed with the records up to %s; use another key, or erase this key if the stream has a bucket", evtlog.ErrGap, r.unverifiedID, entitylog.SeqField, r.gap.To)
 	}
 	return nil
 }

@@ -20,11 +20,12 @@ import (
 // maxWaitingCalls is the number of waiting calls at which a key rejects new ones.
 const maxWaitingCalls = 1000
 
-// call is one call of Do, DoOnce or State.
+// call is one call of Do, DoOnce, DoFor or State.
 type call[S, E any] struct {
 	decide    func(S) ([]E, error) // nil for State
 	requestID string
-	// done is closed once result is set.
+	cause     cause // zero except for DoFor
+	// done is closed once result or blocked is set.
 	done   chan struct{}
 	result result[S, E]
 
@@ -32,21 +33,28 @@ type call[S, E any] struct {
 	answered bool
 	// duplicate is true if an earlier call is known to have written the events.
 	duplicate bool
-	// panicErr is set if the command or Apply panicked on the entity's current state.
-	panicErr error
+	// draftErr is set if the command has made a draft of the current state unusable, as a panic does.
+	draftErr error
 
 	// The remaining fields are guarded by queues.mu.
 	turn *turn[S, E] // nil while the call waits
 	// writing is true while the call's events are being appended.
 	writing bool
+	// blocked is true if the watchdog has failed the call. It may be read once done is closed.
+	blocked bool
 	// abandoned is set when the caller stops waiting, after which no new append may include the
 	// call's events. It may be read without the lock.
 	abandoned atomic.Bool
 }
 
+func (c *call[S, E]) isEffect() bool { return !c.cause.id.IsZero() }
+
 type result[S, E any] struct {
 	Result[S, E]
-	err error
+	// deadline and beforeUnnumbered describe the key at Result.ID. See version for the latter.
+	deadline         time.Time
+	beforeUnnumbered evtlog.ID
+	err              error
 }
 
 // answer sets the call's result. The caller is not woken until the turn ends, so that the caller's
@@ -69,6 +77,8 @@ type queue[S, E any] struct {
 	busy      bool
 	idle      *list.Element // the queue's element in queues.idle, or nil while busy
 	idleSince time.Time
+	// blocked is true while a command that has exceeded maxCommandTime is running.
+	blocked bool
 }
 
 // turn is a batch of calls that an entity serves together, with one atomic append.
@@ -77,10 +87,21 @@ type turn[S, E any] struct {
 	// ctx is cancelled when every caller has stopped waiting, or when the entities shut down.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	// now is the time up to which the turn fires deadlines. It is read only once, so that a deadline
+	// with a short period cannot starve the calls.
+	now time.Time
 
 	// The remaining fields are guarded by queues.mu.
 	callers int  // number of callers that are still waiting
 	writing bool // whether the append has started
+}
+
+// removeCaller cancels the turn with cause if no other caller is waiting. queues.mu must be held.
+func (t *turn[S, E]) removeCaller(cause error) {
+	t.callers--
+	if t.callers == 0 {
+		t.cancel(cause)
+	}
 }
 
 // queues holds the call queue of every active key. Calls wait here rather than in actor mailboxes,
@@ -97,6 +118,8 @@ type queues[S, E any] struct {
 	byKey  map[string]*queue[S, E]
 	idle   list.List // idle *queue values, least recently used first
 	closed bool
+	// blocked is the number of blocked keys.
+	blocked int
 	// accepted and overloaded count the calls that add has queued, and has rejected with
 	// ErrOverloaded.
 	accepted, overloaded int64
@@ -136,6 +159,8 @@ func (qs *queues[S, E]) add(key string, c *call[S, E]) (q *queue[S, E], next not
 		err = evtlog.ErrStopped
 	case q == nil:
 		q, next, err = qs.activate(key)
+	case q.blocked:
+		err = errBlocked
 	case len(q.waiting) >= maxWaitingCalls:
 		err = fmt.Errorf("%w: %d calls are already waiting for this key; slow down and try again", evtlog.ErrOverloaded, len(q.waiting))
 	case !q.busy:
@@ -260,6 +285,7 @@ func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause erro
 	for _, c := range q.turn.calls {
 		c.turn = nil
 		switch {
+		case c.blocked: // its caller has been woken already
 		case c.answered:
 			close(c.done)
 		case qs.closed:
@@ -299,8 +325,8 @@ func (qs *queues[S, E]) beginWrite(t *turn[S, E], decisions []decision[S, E]) bo
 	return true
 }
 
-// cancelWrite undoes beginWrite after an append that has written nothing.
-func (qs *queues[S, E]) cancelWrite(t *turn[S, E]) {
+// endWrite undoes beginWrite after an append that has written none of the calls' events.
+func (qs *queues[S, E]) endWrite(t *turn[S, E]) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	for _, c := range t.calls {
@@ -323,10 +349,7 @@ func (qs *queues[S, E]) abandon(q *queue[S, E], c *call[S, E], cause error) (wri
 		q.waiting = slices.DeleteFunc(q.waiting, func(other *call[S, E]) bool { return other == c })
 		return false, false
 	}
-	c.turn.callers--
-	if c.turn.callers == 0 {
-		c.turn.cancel(cause)
-	}
+	c.turn.removeCaller(cause)
 	return c.writing, c.turn.callers == 0
 }
 

@@ -39,6 +39,11 @@ type snapshot[S any] struct {
 	First   evtlog.ID `json:"first"`
 	Last    evtlog.ID `json:"last"`
 	State   S         `json:"state"`
+
+	BeforeUnnumbered evtlog.ID              `json:"before_unnumbered,omitzero"`
+	RemovedThrough   evtlog.ID              `json:"removed_through,omitzero"`
+	Causes           map[string]*causeCache `json:"causes,omitempty"`
+	Deadline         markedDeadline         `json:"deadline,omitzero"`
 }
 
 // loadSnapshot initializes the state from the key's snapshot. It ignores a snapshot that is
@@ -65,13 +70,20 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 	if s.Version != wanted {
 		return v, false
 	}
-	return version[S]{state: s.State, count: s.Count, first: s.First, last: s.Last}, true
+	return version[S]{
+		state: s.State, count: s.Count, first: s.First, last: s.Last,
+		endsUnnumbered: !s.BeforeUnnumbered.IsZero(), beforeUnnumbered: s.BeforeUnnumbered,
+		removedThrough: s.RemovedThrough, causes: s.Causes, marked: s.Deadline,
+	}, true
 }
 
 // encodeSnapshot encodes v as JSON. It fails if the result is too large, or would not decode to an
 // equivalent state.
 func encodeSnapshot[S any](v version[S], name string) (string, error) {
-	record, err := evtlog.Marshal(snapshot[S]{Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state})
+	record, err := evtlog.Marshal(snapshot[S]{
+		Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state,
+		BeforeUnnumbered: v.beforeUnnumbered, RemovedThrough: v.removedThrough, Causes: v.causes, Deadline: v.marked,
+	})
 	if err != nil {
 		return "", err
 	}

@@ -41,6 +41,12 @@ type Log interface {
 	// WaitCommitted waits until a record is archived if the stream uses Commit, and otherwise
 	// returns immediately. lost is true if the record has left the log instead.
 	WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error)
+	// WaitForCause waits until a delivered record is archived, if its stream has an archive. It returns
+	// an [*evtlog.ConfigError] if this runtime cannot wait for that stream or for the entities' stream.
+	WaitForCause(ctx context.Context, d evtlog.Delivery) error
+	// WaitForResult waits until a record is archived, if the stream has an archive. id must be zero, or
+	// belong to the result of a successful call, which with Commit is already archived.
+	WaitForResult(ctx context.Context, id evtlog.ID) error
 	// Sync makes later reads include every acknowledged record if the stream uses Commit. The returned
 	// epoch changes whenever unarchived records may have been lost or undone. Without Commit, Sync does
 	// nothing and returns "".

@@ -1,0 +1,108 @@
+package entity
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+const (
+	// causeField names the cause in the last record of an effect.
+	causeField = "cause"
+	// recentCauses and scannedCauses limit the two ranges of a causeCache.
+	recentCauses  = 256
+	scannedCauses = 16384
+)
+
+// cause identifies one effect of a delivered record on a key.
+type cause struct {
+	id evtlog.ID
+	// source is the record's stream, a space, and the name of the effect.
+	source string
+}
+
+func newCause(d evtlog.Delivery, effect string) cause {
+	return cause{id: d.ID, source: string(d.Stream) + " " + effect}
+}
+
+func (c cause) field() evtlog.Field { return evtlog.F(causeField, c.id.String()+" "+c.source) }
+
+// causeOf returns the cause of a record, if it has one. In a record that no entity wrote, a field
+// with the same name belongs to the application and is ignored.
+func causeOf(record evtlog.Record) (c cause, ok bool) {
+	value, found := record.Get(causeField)
+	if !found || !isNumbered(record) {
+		return cause{}, false
+	}
+	text, source, _ := strings.Cut(value, " ")
+	id, err := evtid.Parse(text)
+	return cause{id: id, source: source}, err == nil
+}
+
+// causeCache holds a bounded part of the causes that a key has received from one source.
+type causeCache struct {
+	// Recent contains the highest IDs, which decide new deliveries and ordinary redeliveries.
+	Recent idRange `json:"recent"`
+	// scanned surrounds the last ID that required a scan of the key's records, typically after a
+	// seek. It is not part of a snapshot.
+	scanned idRange
+}
+
+// rememberCause adds the cause of the key's next record to the caches.
+func (v *version[S]) rememberCause(c cause) {
+	if v.causes == nil {
+		v.causes = map[string]*causeCache{}
+	}
+	cache := v.causes[c.source]
+	if cache == nil {
+		cache = &causeCache{Recent: idRange{To: evtid.Max}}
+		v.causes[strings.Clone(c.source)] = cache // a substring would keep the whole record in memory
+	}
+	cache.Recent.add(c.id, evtid.Max, recentCauses)
+	cache.scanned.add(c.id, c.id, scannedCauses)
+}
+
+// idRange lists every member of a set of IDs between After (exclusive) and To (inclusive), in
+// ascending order. The zero value covers no ID.
+type idRange struct {
+	After evtlog.ID   `json:"after,omitzero"`
+	To    evtlog.ID   `json:"to"`
+	IDs   []evtlog.ID `json:"ids"`
+}
+
+// covers reports whether the range knows if id is a member.
+func (r *idRange) covers(id evtlog.ID) bool { return r.After.Less(id) && !r.To.Less(id) }
+
+func (r *idRange) contains(id evtlog.ID) bool {
+	_, found := r.search(id)
+	return found
+}
+
+func (r *idRange) search(id evtlog.ID) (at int, found bool) {
+	return slices.BinarySearchFunc(r.IDs, id, evtlog.ID.Compare)
+}
+
+// add inserts id if the range covers it. To stay within limit, the range shrinks towards focus. It
+// keeps mostly IDs above focus, because a group delivers those next.
+func (r *idRange) add(id, focus evtlog.ID, limit int) {
+	if !r.covers(id) {
+		return
+	}
+	at, found := r.search(id)
+	if found {
+		return
+	}
+	r.IDs = slices.Insert(r.IDs, at, id)
+	if len(r.IDs) <= limit {
+		return
+	}
+	if below, _ := r.search(focus); below > limit/8 {
+		r.After = r.IDs[0]
+		r.IDs = r.IDs[1:]
+	} else {
+		r.To = r.IDs[limit].Prev()
+		r.IDs = r.IDs[:limit]
+	}
+}

@@ -1,0 +1,127 @@
+package entity
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
+)
+
+// An entity fires its own overdue deadlines at the start of each turn, and the append's precondition
+// makes each deadline fire once. For a key that receives no calls, the scheduler in package deadlines
+// starts a turn. The scheduler learns the time from a mark in the append that changes the deadline.
+
+// markedDeadline is the newest [deadlines.Mark] of a key, and the ID of the record that contains it.
+type markedDeadline struct {
+	At int64     `json:"at"`
+	ID evtlog.ID `json:"id"`
+}
+
+// wake fires the key's overdue deadlines, and waits until the resulting state is archived. It returns
+// the next deadline in Unix milliseconds, or zero, and the ID of the key's last record.
+func (es *Entities[S, E]) wake(ctx context.Context, key string) (next int64, last evtlog.ID, err error) {
+	r := es.call(ctx, key, &call[S, E]{})
+	if r.err != nil {
+		return 0, evtlog.ID{}, r.err
+	}
+	return deadlines.Millis(r.deadline), r.ID, es.waitArchived(ctx, r)
+}
+
+// fireOverdue appends the events of the deadlines that have passed, and returns errRedraft if it has
+// written any. These events need their own append, because sharing one with a refused DoOnce would
+// consume the request ID.
+func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) error {
+	if e.cfg.Deadline == nil {
+		return nil
+	}
+	if err := d.addOverdue(); err != nil {
+		if !fresh {
+			return errStale // another process may have cleared the deadline
+		}
+		return err
+	}
+	if len(d.records) == 0 {
+		return nil
+	}
+	if _, err := e.write(t, d, ""); err != nil {
+		return err
+	}
+	e.queues.endWrite(t)
+	return errRedraft
+}
+
+// addOverdue fills an empty draft with the events of as many overdue deadlines as fit into one append.
+func (d *draft[S, E]) addOverdue() error {
+	if d.base.count == 0 { // a key without records has no deadline, or a read could recreate an erased key
+		return nil
+	}
+	err := d.run(nil, func() error {
+		d.updateDeadline()
+		return nil
+	})
+	d.baseDeadline = d.deadline
+	for err == nil && d.isOverdue() && !d.full {
+		err = d.run(nil, d.addDeadlineEvents)
+	}
+	return err
+}
+
+// addDeadlineEvents calls OnDeadline once.
+func (d *draft[S, E]) addDeadlineEvents() error {
+	due := d.deadline
+	encoded, err := d.encode(d.cfg.OnDeadline(d.cfg.Clone(d.state), d.now), cause{})
+	if err != nil {
+		return fmt.Errorf("cannot store the events of OnDeadline: %w", err)
+	}
+	if !d.hasRoomFor(encoded) {
+		d.full = true
+		return nil
+	}
+	d.apply(encoded)
+	if !d.deadline.IsZero() && !d.deadline.After(due) {
+		return fmt.Errorf("the deadline %s is still due after the events of OnDeadline; return events that clear the deadline or move it forward", formatTime(due))
+	}
+	return nil
+}
+
+func (d *draft[S, E]) updateDeadline() {
+	if d.cfg.Deadline != nil {
+		d.deadline = d.cfg.Deadline(d.state)
+	}
+}
+
+func (d *draft[S, E]) isOverdue() bool { return !d.deadline.IsZero() && !d.deadline.After(d.now) }
+
+// checkExpiry rejects a command that has changed the deadline from previous to a time at which the
+// state can no longer be rebuilt, so that the deadline would never fire.
+func (d *draft[S, E]) checkExpiry(previous time.Time) error {
+	if d.expire == 0 || d.deadline.Equal(previous) {
+		return nil
+	}
+	created := d.now
+	if d.base.count > 0 {
+		created = d.base.first.Time()
+	}
+	expiry := created.Add(d.expire)
+	if d.deadline.Before(expiry) {
+		return nil
+	}
+	return fmt.Errorf("the deadline %s would never fire, because the key's first record expires at %s; choose an earlier deadline, or raise the stream's Expire", formatTime(d.deadline), formatTime(expiry))
+}
+
+// markDeadline adds a mark to the draft's last record if the deadline has changed. The scheduler may
+// know either the marked deadline or that of the previous state. The two differ after a plain append
+// to the key, and after a change of the Deadline function.
+func (d *draft[S, E]) markDeadline() {
+	at := deadlines.Millis(d.deadline)
+	unchanged := at == d.base.marked.At && d.deadline.Equal(d.baseDeadline)
+	if d.cfg.Deadline == nil || unchanged {
+		return
+	}
+	last := &d.records[len(d.records)-1]
+	last.Fields = append(last.Fields, deadlines.Mark{At: at, Replaces: d.base.marked.ID}.Field())
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

@@ -1,0 +1,181 @@
+package entity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+)
+
+// The last record of an effect names its cause, so a key's own records are its deduplication table.
+// The append's precondition makes the lookup and the write atomic across processes. causes.go
+// contains the cache that answers most lookups without reading the log.
+
+const (
+	maxEffectNameBytes = 64
+	// maxSources limits the sources of one key, because each source has its own cache.
+	maxSources = 64
+)
+
+var (
+	errNoDelivery     = errors.New("the delivery has no ID or no stream; pass the handler's delivery, or use evtlogtest.Delivery in a test")
+	errEffectName     = fmt.Errorf(`the effect name must be 1 to %d bytes of UTF-8; pass a constant such as "credit"`, maxEffectNameBytes)
+	errTooManySources = fmt.Errorf("%w: the key already has effects from %d pairs of source stream and effect name; use constants as effect names", evtlog.ErrTooLarge, maxSources)
+)
+
+// DoFor is like [Entities.Do], but applies the effect of a delivered record exactly once. Call it
+// from the handler of a consumer group, and return its error so that the record is redelivered.
+//
+// An effect is identified by key, d.Stream, d.ID and the name effect. If an earlier call in any
+// process or group has written that effect, DoFor writes nothing and sets Result.Duplicate. This
+// holds after any redelivery, seek or dead-letter retry, and for any order of deliveries.
+//
+// effect is a constant of up to 64 bytes, such as "credit". Use two names if one record can affect
+// the same key twice. Never rename an effect or its source stream, because old records would then
+// count as new.
+//
+// Effects are remembered only in the key's own records, which has two consequences:
+//
+//   - If decide returns an error or no events, a redelivery runs decide again. To make a refusal
+//     final, return it as an event.
+//   - An erased key forgets its effects, so a redelivery would recreate the key. If you erase keys,
+//     make decide refuse a key that has not been created by another command.
+//
+// The stream of d must be open in the same runtime. For streams with an archive, whatever their
+// durability setting, DoFor waits until d is archived before it calls decide, and until the effect
+// is archived before it returns. Without an archive, the guarantee lasts only while Redis keeps its
+// data.
+//
+// DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
+//
+//   - [evtlog.ErrGap]: d is so old that an earlier effect may have expired or been trimmed.
+//   - [evtlog.ErrTooLarge]: the key already has 64 other pairs of source stream and effect name.
+//   - [*evtlog.ConfigError]: the stream of d is not open, or either stream uses ExternalArchive.
+func (es *Entities[S, E]) DoFor(ctx context.Context, key string, d evtlog.Delivery, effect string, decide func(S) ([]E, error)) (Result[S, E], error) {
+	if decide == nil {
+		return Result[S, E]{}, es.failure(key, errNoDecide)
+	}
+	if err := checkEffect(d, effect); err != nil {
+		return Result[S, E]{}, es.failure(key, err)
+	}
+	// Without this wait, the effect could survive a loss of Redis that its cause does not survive.
+	if err := es.log.WaitForCause(ctx, d); err != nil {
+		return Result[S, E]{}, es.failure(key, err)
+	}
+	r := es.call(ctx, key, &call[S, E]{decide: decide, cause: newCause(d, effect)})
+	if r.err != nil {
+		return Result[S, E]{}, r.err
+	}
+	// Without this wait, the group's position could survive a loss that the effect does not survive.
+	if err := es.waitArchived(ctx, r); err != nil {
+		return Result[S, E]{}, &evtlog.UncertainError{Stream: es.log.Name(), ID: r.ID, Err: err}
+	}
+	return r.Result, nil
+}
+
+func checkEffect(d evtlog.Delivery, effect string) error {
+	if d.ID.IsZero() || d.Stream == "" {
+		return errNoDelivery
+	}
+	if effect == "" || len(effect) > maxEffectNameBytes || !utf8.ValidString(effect) {
+		return errEffectName
+	}
+	return nil
+}
+
+// waitArchived waits until all the records behind a result are archived, if the stream has an archive.
+func (es *Entities[S, E]) waitArchived(ctx context.Context, r result[S, E]) error {
+	if err := es.log.WaitForResult(ctx, r.ID); err != nil {
+		return err
+	}
+	return es.log.WaitForResult(ctx, r.beforeUnnumbered)
+}
+
+// markDuplicates determines for each DoFor call whether the key's records contain its effect.
+func (h *history[S, E]) markDuplicates(ctx context.Context, calls []*call[S, E]) error {
+	for _, c := range calls {
+		if !c.isEffect() {
+			continue
+		}
+		found, err := h.hasEffect(ctx, c.cause)
+		if err != nil {
+			return err
+		}
+		c.duplicate = found
+	}
+	return nil
+}
+
+func (h *history[S, E]) hasEffect(ctx context.Context, c cause) (bool, error) {
+	cache := h.causes[c.source]
+	if cache == nil {
+		return false, nil
+	}
+	if cache.Recent.covers(c.id) {
+		return cache.Recent.contains(c.id), nil
+	}
+	if !cache.scanned.covers(c.id) {
+		scanned, err := h.scanCauses(ctx, c)
+		if err != nil {
+			return false, err
+		}
+		cache.scanned = scanned
+	}
+	return cache.scanned.contains(c.id), nil
+}
+
+// scanCauses reads the key's records, and returns the causes that surround the given one. Only a
+// complete read proves that a cause is new, so a missing record discards the state with errStale.
+func (h *history[S, E]) scanCauses(ctx context.Context, around cause) (idRange, error) {
+	scanned := idRange{To: evtid.Max}
+	var count int64
+	visit := func(record evtlog.Record) error {
+		count++
+		if c, ok := causeOf(record); ok && c.source == around.source {
+			scanned.add(c.id, around.id, scannedCauses)
+		}
+		return nil
+	}
+	err := h.read(ctx, evtlog.Window{After: h.first.Prev(), To: h.last}, visit)
+	for gap := tier.AsGap(err); gap != nil && gap.To.Less(h.last); gap = tier.AsGap(err) {
+		err = h.read(ctx, evtlog.Window{After: gap.To, To: h.last}, visit)
+	}
+	if err != nil && tier.AsGap(err) == nil {
+		return idRange{}, err
+	}
+	if count != h.count {
+		h.discardState()
+		return idRange{}, errStale
+	}
+	return scanned, nil
+}
+
+// checkNewEffect returns an error if an effect that the key's records do not contain must not be written.
+func (d *draft[S, E]) checkNewEffect(c cause) error {
+	// An effect is never older than its cause, but the IDs of two streams have no order within a millisecond.
+	removed := d.removedThrough
+	if !removed.IsZero() && c.id.UnixMilli() <= removed.UnixMilli() {
+		return fmt.Errorf("%w: record %s may already have had its effect, because the entities' records up to %s may have been removed; skip the record, or check the key and apply the effect with Do", evtlog.ErrGap, c.id, removed)
+	}
+	if d.isNewSource(c.source) && len(d.base.causes)+len(d.newSources) >= maxSources {
+		return errTooManySources
+	}
+	return nil
+}
+
+func (d *draft[S, E]) isNewSource(source string) bool {
+	return d.base.causes[source] == nil && !slices.Contains(d.newSources, source)
+}
+
+// addCause notes that the draft contains the effect of c.
+func (d *draft[S, E]) addCause(c cause) {
+	d.causes = append(d.causes, c)
+	if d.isNewSource(c.source) {
+		d.newSources = append(d.newSources, c.source)
+	}
+}
