@@ -55,8 +55,10 @@ func (n *Node) status(streams bool) *pb.StatusResponse {
 	st.Applied, st.Chain = m.applied()
 	st.Chains = m.recentChainPoints()
 	if streams {
-		// A file that cannot be read shows in the checks and alarms.
-		list, _ := m.store.Streams()
+		list, err := m.store.Streams()
+		if err != nil {
+			st.Checks = append(st.Checks, &pb.Check{Name: replicaapi.StreamsCheck, Detail: err.Error()})
+		}
 		for _, v := range list {
 			st.Streams = append(st.Streams, &pb.Stream{
 				Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String(), Floor: block.EncodeFloor(v.Floor),

@@ -19,6 +19,9 @@ const (
 	Leader   = "Leader"
 )
 
+// StreamsCheck names a check that appears in a status only if the node could not list its streams.
+const StreamsCheck = "streams"
+
 // StatusFromWire converts a status message to the public type.
 func StatusFromWire(m *pb.StatusResponse) archive.NodeStatus {
 	st := archive.NodeStatus{
