@@ -35,6 +35,7 @@ func TestRestoreNamesTheStreamsOfRedisThatAreNewerThanTheBackup(t *testing.T) {
 		o.run("restore --from "+backup+" "+mode, false, `"evtlog restore shop/new"`)
 	}
 	o.run("restore shop/new --yes --from "+backup, true, "shop/new  1 ")
+	o.run("restore shop/new --yes --from "+backup, true, "shop/new that are newer than the backup")
 	o.run("restore --yes --from "+backup, true, "shop/orders")
 	redis.Do("FLUSHALL")
 	o.run("replay shop/new", true, `"data":0`)
@@ -118,4 +119,18 @@ func TestDamagedBackupDoesNotBlockRestoreFromIntactBackup(t *testing.T) {
 	o.run("restore --dry-run --from "+dir, true, "nothing was changed")
 	o.run("restore --yes --from "+dir, true, "shop/orders")
 	wantNumbers(t, 2, "--data", target)
+}
+
+func TestRestoreWarnsIfTheBucketIsAheadOfTheBackup(t *testing.T) {
+	t.Parallel()
+	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 2)
+	o.run("backup --to "+backup, true, "2 records")
+	appendAndUpload(t, dir, 2, 4)
+	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+
+	for _, mode := range []string{"--dry-run", "--yes"} {
+		o.run("restore --from "+backup+" "+mode, true, "shop/orders that are newer than the backup")
+	}
 }

@@ -57,3 +57,13 @@ func TestCommandsRemoveSnapshotsAndBackupsOmitThem(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoreRemovesSnapshots(t *testing.T) {
+	t.Parallel()
+	dir, backup := dirWithSnapshots(t), filepath.Join(t.TempDir(), "backup")
+	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", backup)
+	wantExit(t, exitOK, "", "", "restore", "--data", dir, "--from", backup, "--dry-run")
+	wantSnapshots(t, dir, 2)
+	wantExit(t, exitOK, "", "", "restore", "--data", dir, "--from", backup, "--yes")
+	wantSnapshots(t, dir, 0)
+}
