@@ -8,7 +8,7 @@
 // The bucket stores a stream's older records in Parquet objects called segments. It is always
 // copied before the archive, because an archive cannot continue from a bucket that is ahead of it.
 // The copy of the archive omits records that were erased, deleted or stored only in the bucket when
-// the backup began.
+// the backup began. All streams and group positions in a backup end at the same instant.
 //
 // A stream's watermark is the ID of its newest archived record. Its floor ([archive.Floor])
 // describes the old end: which records were deleted, which were dropped from the archive after
@@ -261,23 +261,14 @@ func firstCommand(b []byte) (command []byte, ok bool) {
 	return command, crc32.Checksum(command, castagnoli) == sum
 }
 
-// Create copies streams from src into the new data directory dir. The directory appears only when
-// it is complete and verified. The record counts of the returned streams include the bucket.
-func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamName) ([]archive.Stream, error) {
+// Create copies all streams of src, which may be in use, into the new data directory dir. The directory
+// appears only when it is complete and verified. The record counts of the returned streams include the bucket.
+func Create(ctx context.Context, dir string, src Store, list Lister) ([]archive.Stream, error) {
 	return create(ctx, dir, func(file *filestore.Store, bucket string) error {
 		if err := os.Mkdir(bucket, 0o700); err != nil {
 			return err
 		}
-		for _, stream := range Names(streams) {
-			plan, err := Plan(ctx, Store{Archive: file, Bucket: bucket}, src, stream)
-			if err != nil {
-				return err
-			}
-			if _, _, err := plan.Run(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
+		return copyConsistently(ctx, Store{Archive: file, Bucket: bucket}, src, list)
 	})
 }
 

@@ -23,10 +23,12 @@ const (
 	recordOverhead = 64
 )
 
-// Copy is a validated plan for copying one stream, with its dead letters and group positions.
+// Copy is a validated plan for copying one stream, with its dead letters, group positions and
+// checkpoint of deadlines.
 type Copy struct {
 	records, deadLetters           *streamCopy
-	positions, deadLetterPositions positionsCopy
+	positions, deadLetterPositions snapshotCopy
+	checkpoint                     snapshotCopy
 }
 
 // Plan compares a stream in src and dst and prepares a copy, without writing anything. The source
@@ -34,7 +36,11 @@ type Copy struct {
 // source; otherwise the error wraps [ErrConflict]. The error wraps [ErrBucketNeeded] if records are
 // in a bucket that was not provided.
 func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy, error) {
-	// Read the positions first, so that none points beyond the records that are copied.
+	// Read the checkpoint and the positions first, so that none points beyond the records that are copied.
+	checkpoint, err := planSnapshot(ctx, dst, src, stream.Deadlines())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", stream, err)
+	}
 	positions, err := planPositions(ctx, dst, src, stream)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream, err)
@@ -51,7 +57,7 @@ func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
 	}
-	return &Copy{records: records, deadLetters: deadLetters, positions: positions, deadLetterPositions: deadLetterPositions}, nil
+	return &Copy{records: records, deadLetters: deadLetters, positions: positions, deadLetterPositions: deadLetterPositions, checkpoint: checkpoint}, nil
 }
 
 // OmitsDeleted reports whether the newest record or dead letter of the source is not copied, because
@@ -73,6 +79,9 @@ func (c *Copy) Run(ctx context.Context) (records, deadLetters int, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("%s: %w", c.deadLetters.stream, err)
 	}
+	if err := c.checkpoint.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("cannot copy the deadlines of %s: %w", c.records.stream, err)
+	}
 	// Write the positions last, so that an interrupted copy leaves no group ahead of the records.
 	if err := c.positions.run(ctx); err != nil {
 		return 0, 0, fmt.Errorf("cannot copy the group positions of %s: %w", c.records.stream, err)
@@ -90,10 +99,8 @@ func (c *streamCopy) run(ctx context.Context) (int, error) {
 	if err := c.copyObjects(ctx); err != nil {
 		return 0, err
 	}
-	if !c.source.Deleted.IsZero() || c.source.Owner != 0 {
-		if err := c.dst.Archive.Drop(ctx, c.stream, archive.Floor{Deleted: c.source.Deleted, Owner: c.source.Owner}); err != nil {
-			return 0, err
-		}
+	if err := c.copyFloor(ctx); err != nil {
+		return 0, err
 	}
 	inBucket, err := c.restoreBucket(ctx)
 	if err != nil {
@@ -105,6 +112,14 @@ func (c *streamCopy) run(ctx context.Context) (int, error) {
 	}
 	newer, err := c.countNewer(ctx)
 	return inBucket + copied + newer, err
+}
+
+// copyFloor stores the source's owner and the end of its deleted records in the target.
+func (c *streamCopy) copyFloor(ctx context.Context) error {
+	if c.source.Deleted.IsZero() && c.source.Owner == 0 {
+		return nil
+	}
+	return c.dst.Archive.Drop(ctx, c.stream, archive.Floor{Deleted: c.source.Deleted, Owner: c.source.Owner})
 }
 
 // countNewer counts the records in the target's archive that are newer than both its bucket and the
@@ -234,6 +249,12 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 	for _, s := range slices.Concat(c.present, c.missing) {
 		after = evtid.Later(after, s.Last)
 	}
+	return c.copyRecordsAfter(ctx, after)
+}
+
+// copyRecordsAfter reads the source's records that follow an ID, and appends those that the target
+// lacks. It returns the number of records read.
+func (c *streamCopy) copyRecordsAfter(ctx context.Context, after evtid.ID) (int, error) {
 	if !after.Less(c.source.watermark) {
 		return 0, nil
 	}
@@ -340,33 +361,43 @@ func (a *appender) appendBatch(ctx context.Context, batch []evtlog.Record) error
 	return nil
 }
 
-// positionsCopy is the plan for copying a stream's group positions. An archive stores positions as
-// snapshots in an internal stream, and only the newest snapshot is copied.
-type positionsCopy struct {
+// snapshotCopy is the plan for copying a stream's group positions or its checkpoint of deadlines. An
+// archive stores both as snapshots in internal streams, and only the newest snapshot is copied.
+type snapshotCopy struct {
 	dst    archive.Archive
 	stream evtlog.StreamName
 	// records is the part of the snapshot that the target lacks. It is empty if the target has a newer one.
 	records []evtlog.Record
 	// prev is the watermark of the target.
 	prev evtid.ID
+	// targetIsNewer is true if the target has a newer snapshot than that of the source.
+	targetIsNewer bool
 }
 
-func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName) (positionsCopy, error) {
-	c := positionsCopy{dst: dst.Archive, stream: stream.Positions()}
-	records, err := src.newestPositions(ctx, c.stream)
+func planSnapshot(ctx context.Context, dst, src Store, internal evtlog.StreamName) (snapshotCopy, error) {
+	c := snapshotCopy{dst: dst.Archive, stream: internal}
+	records, err := src.newestSnapshot(ctx, internal)
 	if err != nil {
 		return c, err
 	}
 	if len(records) == 0 {
 		return c, nil
 	}
-	last := records[len(records)-1].ID
-	c.prev, err = dst.Archive.Watermark(ctx, c.stream)
+	c.prev, err = dst.Archive.Watermark(ctx, internal)
 	if err != nil {
 		return c, err
 	}
-	if c.prev.Less(last) {
-		c.records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !c.prev.Less(r.ID) })
+	c.targetIsNewer = records[len(records)-1].ID.Less(c.prev)
+	c.records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !c.prev.Less(r.ID) })
+	return c, nil
+}
+
+func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName) (snapshotCopy, error) {
+	c, err := planSnapshot(ctx, dst, src, stream.Positions())
+	if err != nil {
+		return c, err
+	}
+	if !c.targetIsNewer {
 		return c, nil
 	}
 	// Newer positions belong to the stream only if the target already has its records.
@@ -378,32 +409,32 @@ func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName
 	if err != nil {
 		return c, err
 	}
-	if c.prev != last && w.IsZero() && !source.isEmpty() {
+	if w.IsZero() && !source.isEmpty() {
 		return c, fmt.Errorf("%w: a program has already stored group positions there, and those groups would receive every record again", ErrConflict)
 	}
 	return c, nil
 }
 
-// newestPositions returns the records of the newest snapshot in a positions stream, or nil. It
+// newestSnapshot returns the records of the newest snapshot in an internal stream, or nil. It
 // retries after a gap, because a running archive drops a snapshot once a newer one is stored.
-func (s Store) newestPositions(ctx context.Context, positions evtlog.StreamName) ([]evtlog.Record, error) {
+func (s Store) newestSnapshot(ctx context.Context, internal evtlog.StreamName) ([]evtlog.Record, error) {
 	for range maxReadAttempts {
-		b, err := s.bounds(ctx, positions)
+		b, err := s.bounds(ctx, internal)
 		if err != nil {
 			return nil, err
 		}
 		if b.isEmpty() {
 			return nil, nil
 		}
-		records, err := positionlog.Read(ctx, s.Archive, positions, b.watermark)
+		records, err := positionlog.Read(ctx, s.Archive, internal, b.watermark)
 		if !errors.Is(err, evtlog.ErrGap) {
 			return records, err
 		}
 	}
-	return nil, fmt.Errorf("cannot read the latest group positions from %s; run the command again", positions)
+	return nil, fmt.Errorf("cannot read the newest snapshot in %s; run the command again", internal)
 }
 
-func (c positionsCopy) run(ctx context.Context) error {
+func (c snapshotCopy) run(ctx context.Context) error {
 	if len(c.records) == 0 {
 		return nil
 	}

@@ -178,7 +178,7 @@ func TestACopyWithoutTheBucketIsRejected(t *testing.T) {
 		}
 	}
 	dir := filepath.Join(t.TempDir(), "backup")
-	_, err := backup.Create(t.Context(), dir, backup.Store{Archive: src.file}, []evtlog.StreamName{orders})
+	_, err := backup.Create(t.Context(), dir, backup.Store{Archive: src.file}, src.list)
 	if left, _ := os.ReadDir(filepath.Dir(dir)); !errors.Is(err, backup.ErrBucketNeeded) || len(left) > 0 {
 		t.Errorf("a backup: %v, and %v is left", err, left)
 	}
@@ -232,7 +232,7 @@ func TestCopyIntoDivergedTargetIsRejected(t *testing.T) {
 func TestABucketThatOutlivedTheBackupKeepsItsErasuresAndItsNewerRecords(t *testing.T) {
 	t.Parallel()
 	ctx, lost, dir := t.Context(), newPopulatedDir(t), filepath.Join(t.TempDir(), "backup")
-	streams, err := backup.Create(ctx, dir, lost.store(), []evtlog.StreamName{orders.Positions(), orders.Dead()})
+	streams, err := backup.Create(ctx, dir, lost.store(), lost.list)
 	if err != nil || len(streams) != 2 || streams[0].Records != 7 || streams[1].Records != 1 {
 		t.Fatalf("%+v, %v", streams, err)
 	}
@@ -253,7 +253,7 @@ func TestABucketThatOutlivedTheBackupKeepsItsErasuresAndItsNewerRecords(t *testi
 func TestACopyMovesOnlyTheBucket(t *testing.T) {
 	t.Parallel()
 	ctx, d, dir := t.Context(), newPopulatedDir(t), filepath.Join(t.TempDir(), "backup")
-	_, err := backup.Create(ctx, dir, d.store(), []evtlog.StreamName{orders})
+	_, err := backup.Create(ctx, dir, d.store(), d.list)
 	check(t, err)
 	d.add(12, "eve")
 	moved := backup.Store{Archive: d.file, Bucket: t.TempDir()}

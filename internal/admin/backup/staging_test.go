@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
@@ -47,7 +49,7 @@ func TestABackupRemovesOnlyWhatKilledBackupsHaveLeft(t *testing.T) {
 	check(err)
 	check(d.Close())
 
-	_, err = Create(t.Context(), filepath.Join(folder, "wednesday"), Store{}, nil)
+	_, err = Create(t.Context(), filepath.Join(folder, "wednesday"), Store{}, func(context.Context) ([]archive.Stream, error) { return nil, nil })
 	check(err)
 
 	for path, want := range map[string]bool{

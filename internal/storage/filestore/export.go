@@ -52,8 +52,8 @@ func (e *Export) Omits(stream evtlog.StreamName) bool { return e.Omit != nil && 
 // Close resumes garbage collection. It must be called exactly once.
 func (e *Export) Close() { e.store.collector.mu.RUnlock() }
 
-// Send calls send for each command, up to the streams' current watermarks. send must not retain the
-// bytes.
+// Send calls send for each command, up to the streams' current watermarks. One transaction reads all
+// watermarks, so the export is consistent across streams. send must not retain the bytes.
 func (e *Export) Send(send func(command []byte) error) error {
 	streams, err := e.store.Streams()
 	if err != nil {
