@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -54,10 +53,6 @@ func (c *Cart) Open() bool { return len(c.Items) > 0 && !c.Closed }
 var cartConfig = entity.Config[Cart, CartEvent]{
 	Apply: (*Cart).Apply,
 	Types: cartEvents,
-	Clone: func(c Cart) Cart {
-		c.Items = slices.Clone(c.Items)
-		return c
-	},
 }
 
 var errCartNotOpen = errors.New("the cart is not open")

@@ -29,7 +29,7 @@ var (
 	errRedraft = errors.New("the draft must be rebuilt")
 	// errGoexit is the result of a turn in which application code called runtime.Goexit, as t.Fatal
 	// does.
-	errGoexit     error = &supervise.PanicError{Value: "runtime.Goexit in decide, Apply or Clone"}
+	errGoexit     error = &supervise.PanicError{Value: "runtime.Goexit in decide or a function of Config"}
 	errNoProgress       = fmt.Errorf("%w: the key's last record is indexed in Redis but cannot be read; run evtlog doctor", evtlog.ErrUnreachable)
 )
 
@@ -92,7 +92,7 @@ func (e *entity[S, E]) reportIfPanic(key string, err error) {
 // error applies to every call that has not been answered.
 func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 	if e.history == nil {
-		e.history = &history[S, E]{Entities: e.Entities, key: key}
+		e.history = &history[S, E]{Entities: e.Entities, key: key, version: emptyVersion[S]()}
 	}
 	h := e.history
 	fresh, err := h.prepare(t.ctx)

@@ -71,7 +71,7 @@ func (d *draft[S, E]) addOverdue() error {
 // addDeadlineEvents calls OnDeadline once.
 func (d *draft[S, E]) addDeadlineEvents() error {
 	due := d.deadline
-	encoded, err := d.encode(d.cfg.OnDeadline(d.cfg.Clone(d.state), d.now), cause{})
+	encoded, err := d.encode(d.cfg.OnDeadline(*mustCopy(d.state), d.now), cause{})
 	if err != nil {
 		return fmt.Errorf("cannot store the events of OnDeadline: %w", err)
 	}
@@ -88,7 +88,7 @@ func (d *draft[S, E]) addDeadlineEvents() error {
 
 func (d *draft[S, E]) updateDeadline() {
 	if d.cfg.Deadline != nil {
-		d.deadline = d.cfg.Deadline(d.state)
+		d.deadline = d.cfg.Deadline(*d.state)
 	}
 }
 

@@ -1,11 +1,8 @@
 package entity
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -13,7 +10,6 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/runtime/internal/deadlines"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 // draft accumulates the results of several calls to one entity, so that their events can be written
@@ -22,8 +18,8 @@ import (
 type draft[S, E any] struct {
 	cfg *Config[S, E]
 	key string
-	// state starts as the entity's state, and is cloned before the first event is applied.
-	state S
+	// state starts as the entity's state, and is copied before the first event is applied.
+	state *S
 	// base is the entity's version before this draft.
 	base *version[S]
 
@@ -123,7 +119,7 @@ func (d *draft[S, E]) addCommand(c *call[S, E]) error {
 			return nil
 		}
 	}
-	events, commandErr := c.decide(d.cfg.Clone(d.state))
+	events, commandErr := c.decide(*mustCopy(d.state))
 	if commandErr != nil {
 		d.addDecision(decision[S, E]{call: c, commandErr: commandErr})
 		return nil
@@ -154,10 +150,10 @@ func (d *draft[S, E]) addCommand(c *call[S, E]) error {
 // Apply panic is never stored.
 func (d *draft[S, E]) apply(encoded []encodedEvent[E]) {
 	if len(d.records) == 0 {
-		d.state = d.cfg.Clone(d.state)
+		d.state = mustCopy(d.state)
 	}
 	for _, e := range encoded {
-		d.cfg.Apply(&d.state, e.decoded)
+		d.cfg.Apply(d.state, e.decoded)
 		d.records = append(d.records, evtlog.Record{Fields: e.fields})
 	}
 	d.bytes += encodedSize(encoded)
@@ -174,7 +170,7 @@ func (d *draft[S, E]) addDecision(decided decision[S, E]) {
 func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 	r := result[S, E]{deadline: decided.deadline, Result: Result[S, E]{
 		Events: decided.events, ID: d.base.last, Duplicate: decided.duplicate,
-		cfg: d.cfg, base: &d.base.state, records: d.records[:decided.end],
+		cfg: d.cfg, base: d.base.state, records: d.records[:decided.end],
 	}}
 	if decided.end > 0 {
 		r.ID = d.records[decided.end-1].ID
@@ -219,7 +215,7 @@ func (d *draft[S, E]) encode(events []E, c cause) ([]encodedEvent[E], error) {
 		if err != nil {
 			return nil, err
 		}
-		decoded, err := d.cfg.unmarshal(evtlog.Record{Fields: fields})
+		decoded, err := d.cfg.roundTrip(event, fields)
 		if err != nil {
 			return nil, err
 		}
@@ -234,37 +230,4 @@ func (d *draft[S, E]) encode(events []E, c cause) ([]encodedEvent[E], error) {
 			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, maxAppendBytes)
 	}
 	return encoded, nil
-}
-
-// marshal returns the record fields for an event. seq is the event's sequence number within its
-// key.
-func (c *Config[S, E]) marshal(key string, seq int64, event E) ([]evtlog.Field, error) {
-	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(entitylog.SeqField, strconv.FormatInt(seq, 10))
-	if c.Types == nil {
-		data, err := evtlog.Marshal(event)
-		return append([]evtlog.Field{keyed, numbered}, data...), err
-	}
-	typed, err := c.Types.Marshal(event)
-	fields := append(make([]evtlog.Field, 0, 2+len(typed)), keyed, numbered)
-	return append(fields, typed...), err
-}
-
-func (c *Config[S, E]) unmarshal(r evtlog.Record) (E, error) {
-	if c.Types != nil {
-		return c.Types.Unmarshal(r)
-	}
-	return unmarshalOnlyType[E](r)
-}
-
-// unmarshalOnlyType decodes r with [evtlog.Typed], to reuse its check for records of a different
-// type.
-func unmarshalOnlyType[E any](r evtlog.Record) (event E, err error) {
-	keep := evtlog.Typed(func(_ context.Context, _ evtlog.Delivery, decoded E) error {
-		event = decoded
-		return nil
-	})
-	if dead := keep(context.Background(), evtlog.Delivery{Record: r}); dead != nil {
-		return event, errors.New(dead.Error()) // hide the DeadError, or a handler that passed it on would dead-letter its own record
-	}
-	return event, nil
 }

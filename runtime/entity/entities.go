@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/codec/upcast"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/runtime"
@@ -223,7 +224,19 @@ const (
 )
 
 // Config configures entities with the state type S and the event type E. Apply is always required.
-// Types and Clone are required for some types, and the other fields are optional.
+// Types is required for some event types, and the other fields are optional.
+//
+// Commands and callers receive deep copies of the state, including its unexported fields. Use [Map]
+// for a large map of structs. Copying places these limits on what Apply may store:
+//
+//   - A channel, a pointer to a field or slice element of the state, or two slices that overlap make
+//     the key's next command fail. Store an index, or use slices.Clone.
+//   - A pointer to a global variable becomes a pointer to a copy, so do not compare it with ==.
+//   - Functions and fields of type error are shared by all copies, so they must not hold mutable data.
+//
+// Events are stored as JSON. A command fails if one of its events would not decode to an equal value,
+// apart from fields tagged json:"-" and types with their own unmarshal method. A stored event with a
+// JSON member that its Go type lacks fails the key's calls. [evtlog.Types] explains how to change an event.
 type Config[S, E any] struct {
 	// Apply updates the state with one event, starting from the zero S. Apply must be
 	// deterministic, because it is called again whenever the state is rebuilt. Store timestamps and
@@ -231,11 +244,8 @@ type Config[S, E any] struct {
 	Apply func(*S, E)
 	// Types registers the event types, and is required if E is an interface. If Types is nil,
 	// events are stored without a type name and are decoded as E. In that case, calls fail for any
-	// key that contains a record that [evtlog.Typed] would reject.
+	// key that contains a record with a type name.
 	Types evtlog.Types[E]
-	// Clone returns a deep copy of a state. It is required if S contains a map, a slice, a pointer
-	// or an interface.
-	Clone func(S) S
 	// Deadline returns the time at which OnDeadline is due, or the zero time if the state has no
 	// timer. For a state with several timers, return the earliest. Deadline must depend only on the
 	// state, and must not modify it. Set both Deadline and OnDeadline, or neither.
@@ -278,8 +288,8 @@ func (c Config[S, E]) check(state shape) error {
 		return &evtlog.ConfigError{Field: "Apply", Reason: "must not be nil", Hint: "set it to the function that applies an event to the state"}
 	case c.Types == nil && reflect.TypeFor[E]().Kind() == reflect.Interface:
 		return &evtlog.ConfigError{Field: "Types", Reason: "required when the event type is an interface", Hint: "register each event type"}
-	case c.Clone == nil && state.sharedField != "":
-		return &evtlog.ConfigError{Field: "Clone", Reason: "required because copies of the state would share " + state.sharedField, Hint: "set it to a function that makes a deep copy"}
+	case c.Types == nil && upcast.Declared(reflect.TypeFor[E]()):
+		return &evtlog.ConfigError{Field: "Types", Reason: "required when the event type has an Upcast method", Hint: "register the old and the new type"}
 	case c.Snapshot != "" && state.lostField != "":
 		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
 	case c.Deadline != nil && c.OnDeadline == nil:
@@ -299,8 +309,5 @@ func (c Config[S, E]) check(state shape) error {
 func (c Config[S, E]) withDefaults() Config[S, E] {
 	c.Idle = cmp.Or(c.Idle, defaultIdleTimeout)
 	c.MaxActive = cmp.Or(c.MaxActive, defaultMaxActive)
-	if c.Clone == nil {
-		c.Clone = func(state S) S { return state }
-	}
 	return c
 }

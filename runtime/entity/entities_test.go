@@ -220,9 +220,7 @@ func TestDecideAndCallersGetCopies(t *testing.T) {
 	type scored struct{ Points []int }
 	rt := evtlogtest.Start(t, runtime.Config{})
 	games, err := entity.Start(t.Context(), evtlogtest.Open(t, rt, runtime.StreamConfig{Name: streamName}), entity.Config[players, scored]{
-		Apply: func(p *players, e scored) { *p = players{"ada": e.Points} }, Clone: func(p players) players {
-			return players{"ada": slices.Clone(p["ada"])}
-		},
+		Apply: func(p *players, e scored) { *p = players{"ada": e.Points} },
 	})
 	check(t, err)
 	r, err := games.Do(t.Context(), "g", func(players) ([]scored, error) { return []scored{{[]int{1}}}, nil })
@@ -244,10 +242,13 @@ func TestDecideAndCallersGetCopies(t *testing.T) {
 
 func TestApplyReceivesEventAfterJSONRoundTrip(t *testing.T) {
 	t.Parallel()
-	type partly struct{ Stored, dropped int }
+	type partly struct {
+		Stored  int
+		Dropped int `json:"-"`
+	}
 	rt := evtlogtest.Start(t, runtime.Config{})
 	sums, err := entity.Start(t.Context(), evtlogtest.Open(t, rt, runtime.StreamConfig{Name: streamName}), entity.Config[int, partly]{
-		Apply: func(sum *int, e partly) { *sum += e.Stored + e.dropped },
+		Apply: func(sum *int, e partly) { *sum += e.Stored + e.Dropped },
 	})
 	check(t, err)
 	_, err = sums.Do(t.Context(), "k", func(int) ([]partly, error) { return []partly{{1, 2}}, nil })
@@ -410,9 +411,8 @@ func TestBadInputIsRejected(t *testing.T) {
 		"invalid Apply":                second(entity.Start(t.Context(), p.stream, config{})),
 		"event type is an interface":   second(entity.Start(t.Context(), p.stream, config{Apply: (*account).apply})),
 		"Types: must not be empty":     startError(p.stream, entity.Config[int, int]{Types: evtlog.Types[int]{}}),
-		"share struct { M map":         startError(p.stream, entity.Config[struct{ M map[int]int }, int]{}),
 		"hidden.Inner.secret":          startError(p.stream, entity.Config[hidden, int]{Snapshot: "1"}),
-		"lose entity_test.open.Va":     startError(p.stream, entity.Config[open, int]{Snapshot: "1", Clone: func(o open) open { return o }}),
+		"lose entity_test.open.Va":     startError(p.stream, entity.Config[open, int]{Snapshot: "1"}),
 		"Idle":                         startError(p.stream, entity.Config[int, int]{Idle: -1}),
 		"MaxActive":                    startError(p.stream, entity.Config[int, int]{MaxActive: -1}),
 		"result of the first":          startError(p.stream, entity.Config[time.Time, int]{Snapshot: "1"}),

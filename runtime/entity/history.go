@@ -19,7 +19,7 @@ var errLastRecordMissing = errors.New("the last record applied to the state is n
 // version is a key's state after count events. first and last are the IDs of the oldest and the
 // newest of those events.
 type version[S any] struct {
-	state       S
+	state       *S
 	count       int64
 	first, last evtlog.ID
 	// endsUnnumbered is true if the newest event has no sequence number, because no entity wrote it.
@@ -39,6 +39,9 @@ func isNumbered(record evtlog.Record) bool {
 	_, numbered := record.Get(entitylog.SeqField)
 	return numbered
 }
+
+// emptyVersion returns the version of a key without records.
+func emptyVersion[S any]() version[S] { return version[S]{state: new(S)} }
 
 // include updates everything except the state with the key's next record.
 func (v *version[S]) include(record evtlog.Record) {
@@ -139,7 +142,7 @@ func (h *history[S, E]) discardIfMissing(ctx context.Context, id evtlog.ID) erro
 }
 
 func (h *history[S, E]) discardState() {
-	h.version = version[S]{}
+	h.version = emptyVersion[S]()
 	h.caughtUp = false
 	h.snapshotAt = 0
 }
@@ -218,7 +221,7 @@ func (h *history[S, E]) read(ctx context.Context, w evtlog.Window, visit func(ev
 }
 
 // advance adopts the state that results from the records of a successful append.
-func (h *history[S, E]) advance(state S, records []evtlog.Record) {
+func (h *history[S, E]) advance(state *S, records []evtlog.Record) {
 	for _, record := range records {
 		h.include(record)
 	}
@@ -274,10 +277,10 @@ func (r *replay[S, E]) add(record evtlog.Record) error {
 		return err
 	}
 	if !r.ownsState {
-		r.state = r.cfg.Clone(r.state)
+		r.state = mustCopy(r.state)
 		r.ownsState = true
 	}
-	r.cfg.Apply(&r.state, event)
+	r.cfg.Apply(r.state, event)
 	r.include(record)
 	return nil
 }

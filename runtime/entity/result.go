@@ -32,13 +32,13 @@ func (r Result[S, E]) State() S {
 		var none S
 		return none
 	}
-	state := r.cfg.Clone(*r.base)
+	state, _ := deepCopy(r.base) // if there are records to apply, the draft has copied base without an error
 	for _, record := range r.records {
 		event, err := r.cfg.unmarshal(record)
 		if err != nil { // the same record was decoded before it was appended
 			panic(fmt.Errorf("cannot decode an event a second time: %w; make its decoder deterministic", err))
 		}
-		r.cfg.Apply(&state, event)
+		r.cfg.Apply(state, event)
 	}
-	return state
+	return *state
 }

@@ -71,7 +71,7 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 		return v, false
 	}
 	return version[S]{
-		state: s.State, count: s.Count, first: s.First, last: s.Last,
+		state: &s.State, count: s.Count, first: s.First, last: s.Last,
 		endsUnnumbered: !s.BeforeUnnumbered.IsZero(), beforeUnnumbered: s.BeforeUnnumbered,
 		removedThrough: s.RemovedThrough, causes: s.Causes, marked: s.Deadline,
 	}, true
@@ -81,7 +81,7 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 // equivalent state.
 func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	record, err := evtlog.Marshal(snapshot[S]{
-		Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state,
+		Version: name, Count: v.count, First: v.first, Last: v.last, State: *v.state,
 		BeforeUnnumbered: v.beforeUnnumbered, RemovedThrough: v.removedThrough, Causes: v.causes, Deadline: v.marked,
 	})
 	if err != nil {
@@ -138,12 +138,10 @@ func snapshotTTL(age, expire time.Duration) time.Duration {
 	return min(maxSnapshotTTL, expire-max(age, 0))
 }
 
-// shape describes the properties of a state type that matter for cloning and snapshots.
+// shape describes the properties of a state type that matter for snapshots.
 type shape struct {
 	// hash changes whenever the name, type or tag of any nested field changes.
 	hash string
-	// sharedField is the path of a field that shallow copies would share, or "" if there is none.
-	sharedField string
 	// lostField is the path of a field that JSON cannot restore, or "" if there is none.
 	lostField string
 }
@@ -171,7 +169,7 @@ type visit struct {
 // unmarshaler, where the field rules of encoding/json do not apply.
 func (w *typeWalk) add(t reflect.Type, path string, byFields bool) {
 	fmt.Fprintln(&w.text, path, t, t.Kind())
-	if w.seen[visit{t, byFields}] || t == reflect.TypeFor[time.Time]() { // time.Time is safe to copy despite its pointer
+	if w.seen[visit{t, byFields}] || t == reflect.TypeFor[time.Time]() { // its fields may differ between Go versions
 		return
 	}
 	w.seen[visit{t, byFields}] = true
@@ -181,13 +179,9 @@ func (w *typeWalk) add(t reflect.Type, path string, byFields bool) {
 		for f := range t.Fields() {
 			w.addField(f, path+"."+f.Name, byFields)
 		}
-	case reflect.Array:
-		w.add(t.Elem(), path, byFields)
-	case reflect.Map, reflect.Slice, reflect.Pointer:
-		w.sharedField = path
+	case reflect.Array, reflect.Map, reflect.Slice, reflect.Pointer:
 		w.add(t.Elem(), path, byFields)
 	case reflect.Interface, reflect.Func, reflect.Chan:
-		w.sharedField = path
 		if byFields {
 			w.lostField = path
 		}

@@ -29,7 +29,7 @@ func TestSnapshotRejectsAliasedState(t *testing.T) {
 		"slices that overlap":    {game{Players: players, Winners: players[2:]}, false},
 		"one map in two fields":  {game{ByName: byName, Ranks: byName}, false},
 	} {
-		if _, err := encodeSnapshot(version[game]{state: c.state}, "1"); (err == nil) != c.stored {
+		if _, err := encodeSnapshot(version[game]{state: &c.state}, "1"); (err == nil) != c.stored {
 			t.Errorf("%s: the error is %v", name, err)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -107,7 +106,7 @@ func TestSnapshotSkipsLossyOrOversizedState(t *testing.T) {
 	srv := redistest.Start(t)
 	stream := startRuntime(t, srv.URL(), runtime.StreamConfig{}).Stream(streamName)
 	all, err := entity.Start(t.Context(), stream, entity.Config[notes, int]{
-		Snapshot: "1", Clone: func(n notes) notes { return notes{maps.Clone(n.ByName)} },
+		Snapshot: "1",
 		Apply: func(n *notes, size int) {
 			n.ByName = map[string]string{}
 			if size > 0 {

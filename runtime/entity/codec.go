@@ -1,0 +1,210 @@
+package entity
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/codec/upcast"
+	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+)
+
+// A handler may ignore parts of an event, but a state that is built from partly decoded events is
+// silently wrong. Entities and views therefore decode strictly, and new events must survive a round trip.
+
+const jsonSpace = " \t\r\n"
+
+// marshal returns the record fields for an event. seq is the event's sequence number within its
+// key.
+func (c *Config[S, E]) marshal(key string, seq int64, event E) ([]evtlog.Field, error) {
+	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(entitylog.SeqField, strconv.FormatInt(seq, 10))
+	if c.Types == nil {
+		data, err := evtlog.Marshal(event)
+		return append([]evtlog.Field{keyed, numbered}, data...), err
+	}
+	typed, err := c.Types.Marshal(event)
+	fields := append(make([]evtlog.Field, 0, 2+len(typed)), keyed, numbered)
+	return append(fields, typed...), err
+}
+
+// unmarshal decodes a stored event, and converts it to its current type.
+func (c *Config[S, E]) unmarshal(r evtlog.Record) (none E, err error) {
+	t, err := c.storedType(r)
+	if err != nil {
+		return none, err
+	}
+	target := reflect.New(t)
+	data, isJSON := eventJSON(r.Fields)
+	if !isJSON { // Record.Unmarshal decodes flat fields, or explains what is wrong with the data
+		if err := r.Unmarshal(target.Interface()); err != nil {
+			return none, err
+		}
+	} else if err := decodeStrictly(data, target); err != nil {
+		return none, fmt.Errorf("record %s does not fit %s: %w; deploy a release that knows the event, keep a renamed field's old name in a json tag, or keep the old type and give it an Upcast method", r.ID, t, err)
+	}
+	return c.latest(target.Elem())
+}
+
+// storedType returns the Go type as which a record was written.
+func (c *Config[S, E]) storedType(r evtlog.Record) (reflect.Type, error) {
+	name := r.Type()
+	if sample, known := c.Types[name]; known {
+		return reflect.TypeOf(sample), nil
+	}
+	if c.Types != nil {
+		_, err := c.Types.Unmarshal(r) // reports the missing or unknown name
+		return nil, err
+	}
+	if _, isJSON := r.Get(evtlog.DataField); isJSON && name != "" {
+		return nil, fmt.Errorf("cannot unmarshal record %s: event type %.80q cannot be checked without Types; set Types in the entity's Config", r.ID, name)
+	}
+	return reflect.TypeFor[E](), nil
+}
+
+// eventJSON returns the value of the data field. ok is true if there is exactly one, in valid UTF-8.
+func eventJSON(fields []evtlog.Field) (data string, ok bool) {
+	count := 0
+	for _, f := range fields {
+		if f.Name == evtlog.DataField {
+			data = f.Value
+			count++
+		}
+	}
+	return data, count == 1 && utf8.ValidString(data)
+}
+
+// decodeStrictly decodes data into the value that target points to, and rejects unknown members.
+func decodeStrictly(data string, target reflect.Value) error {
+	data = strings.Trim(data, jsonSpace)
+	kind := target.Elem().Kind()
+	if data == "null" && kind != reflect.Slice && kind != reflect.Map {
+		return errors.New("the event is null")
+	}
+	decoder := json.NewDecoder(strings.NewReader(data))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(target.Interface()); err != nil {
+		return err
+	}
+	if decoder.InputOffset() < int64(len(data)) {
+		return errors.New("text follows the JSON value")
+	}
+	return nil
+}
+
+// latest converts a decoded event to its current type.
+func (c *Config[S, E]) latest(decoded reflect.Value) (E, error) {
+	event, _ := reflect.TypeAssert[E](decoded) // cannot fail, because the type is that of an E
+	if c.Types == nil {
+		return event, nil
+	}
+	return upcast.Latest(c.Types, event)
+}
+
+// roundTrip returns a new event as a rebuild will read it from fields. It fails if the encoding has
+// lost or changed a part of the event.
+func (c *Config[S, E]) roundTrip(event E, fields []evtlog.Field) (none E, err error) {
+	original := reflect.ValueOf(event)
+	target := reflect.New(original.Type())
+	data, _ := eventJSON(fields)
+	if err := decodeStrictly(data, target); err != nil {
+		return none, fmt.Errorf("cannot store %T: its JSON cannot be decoded: %w; use fields of concrete types, or add an UnmarshalJSON method", event, err)
+	}
+	if path, differs := difference(original, target.Elem()); differs {
+		return none, fmt.Errorf(`cannot store %T: JSON does not restore %[1]T%s; use an exported field with a concrete type and a unique name, or tag the field json:"-"`, event, path)
+	}
+	return c.latest(target.Elem())
+}
+
+// difference returns the path of the first part of original that decoded lacks. Nil and empty
+// collections count as equal. Fields tagged json:"-" and types that decode themselves are not compared.
+func difference(original, decoded reflect.Value) (path string, differs bool) {
+	if !original.IsValid() || !decoded.IsValid() {
+		return "", original.IsValid() != decoded.IsValid()
+	}
+	if original.Type() != decoded.Type() {
+		return "", true
+	}
+	if decodesItself(original.Type()) {
+		return "", false
+	}
+	switch original.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		return difference(original.Elem(), decoded.Elem())
+	case reflect.Struct:
+		return structDifference(original, decoded)
+	case reflect.Slice, reflect.Array:
+		return listDifference(original, decoded)
+	case reflect.Map:
+		return mapDifference(original, decoded)
+	case reflect.Func:
+		return "", !original.IsNil()
+	}
+	return "", !original.Equal(decoded)
+}
+
+func structDifference(original, decoded reflect.Value) (path string, differs bool) {
+	for i := range original.NumField() {
+		field := original.Type().Field(i)
+		if field.Tag.Get("json") == "-" {
+			continue
+		}
+		if path, differs := difference(original.Field(i), decoded.Field(i)); differs {
+			return "." + field.Name + path, true
+		}
+	}
+	return "", false
+}
+
+func listDifference(original, decoded reflect.Value) (path string, differs bool) {
+	if original.Len() != decoded.Len() {
+		return "", true
+	}
+	if original.Type() == reflect.TypeFor[[]byte]() {
+		return "", !bytes.Equal(original.Bytes(), decoded.Bytes())
+	}
+	for i := range original.Len() {
+		if path, differs := difference(original.Index(i), decoded.Index(i)); differs {
+			return "[]" + path, true
+		}
+	}
+	return "", false
+}
+
+func mapDifference(original, decoded reflect.Value) (path string, differs bool) {
+	if original.Len() != decoded.Len() {
+		return "", true
+	}
+	for key, value := range original.Seq2() {
+		restored := decoded.MapIndex(key)
+		if !restored.IsValid() && hasUnmarshaler(key.Type()) { // such as a time without its monotonic clock reading
+			continue
+		}
+		if path, differs := difference(value, restored); differs {
+			return "[]" + path, true
+		}
+	}
+	return "", false
+}
+
+// decodesItself reports whether t has an unmarshal method that covers all of t. A method that may be
+// promoted from an embedded field does not count, because it would restore only that field.
+func decodesItself(t reflect.Type) bool {
+	if !hasUnmarshaler(t) {
+		return false
+	}
+	if t.Kind() != reflect.Struct {
+		return true
+	}
+	for field := range t.Fields() {
+		if field.Anonymous && hasUnmarshaler(field.Type) {
+			return false
+		}
+	}
+	return true
+}
