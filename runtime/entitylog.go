@@ -124,6 +124,11 @@ func (l *entityLog) Read(ctx context.Context, key string, w evtlog.Window) iter.
 	return l.stream.reader.ReadKey(ctx, key, w)
 }
 
+func (l *entityLog) VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error) {
+	end, state, err := l.stream.reader.VisibleEnd(ctx)
+	return end, state.Epoch, err
+}
+
 func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	if known := l.removals.Load(); known.fresh() {
 		return known.Removals, nil

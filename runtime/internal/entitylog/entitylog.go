@@ -56,6 +56,9 @@ type Log interface {
 	Last(ctx context.Context, key string) (evtlog.ID, error)
 	// Read returns the records of a key in a window.
 	Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error]
+	// VisibleEnd returns the ID up to which users may see the stream, which is the watermark if the
+	// stream uses Commit. With any durability, the epoch changes when a recovery may have undone records.
+	VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error)
 	// Removals reports which records may have been removed. The result is cached for as long as
 	// package staleness allows.
 	Removals(ctx context.Context) (Removals, error)
