@@ -3,7 +3,7 @@
 //
 // To test a handler in isolation, call it with a [Delivery]. To test the path from an append to its
 // handlers, create a runtime with [Start], and wait for the handlers with [Drain]. To test delayed
-// delivery and expiry without sleeping, use [Age].
+// delivery, deadlines and expiry without sleeping, use [Age].
 package evtlogtest
 
 import (
@@ -83,8 +83,9 @@ var clocks sync.Map
 // Expire/24, where Expire is the stream's setting. Delayed consumer groups receive the records that
 // have become due; call [Drain] to wait for their handlers.
 //
-// Age does not affect timers, such as retry backoffs, the idle timeout of entities and the lifetime
-// of idempotency keys.
+// Age also advances [runtime.Runtime.Now], so the deadlines of entities pass. Call [Drain] to wait
+// until they have fired. Age does not affect the retry backoffs of consumers, the idle timeout of
+// entities or the lifetime of idempotency keys.
 func Age(t testing.TB, rt *runtime.Runtime, d time.Duration) {
 	t.Helper()
 	clock, ok := clocks.Load(rt)
@@ -135,6 +136,9 @@ func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[
 // including records that handlers append in the meantime. It does not wait for records whose delay
 // has not passed; see [Age]. After 10 seconds, Drain fails the test with the name of an unfinished
 // group and its handler's last error.
+//
+// Drain also fires the deadlines of entities that have passed, so a saga of handlers and timeouts has
+// run as far as it can when Drain returns. A deadline that keeps failing fails the test.
 //
 // If a handler keeps failing, Drain waits until the record is dead-lettered. To test that case,
 // configure the consumer with a short RetryMin and a small MaxDeliveries.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -19,7 +20,25 @@ const drainPoll = 20 * time.Millisecond
 // stream, except records whose [ConsumerConfig.Delay] has not passed. It also waits for records
 // that handlers append during the call, so stop other appends first. If ctx ends, the error names a
 // group that is behind. Drain does not wait for the archive; call [Stream.ArchiveAndTrim] for that.
-func (rt *Runtime) Drain(ctx context.Context) error { return drain(ctx, rt.Consumers) }
+//
+// Drain also waits until the deadlines of entities that have passed have fired, and until the groups
+// have handled the resulting events. It does not wait for future deadlines.
+func (rt *Runtime) Drain(ctx context.Context) error {
+	var previous []evtlog.ID
+	for {
+		ends, err := rt.drainDeadlines(ctx)
+		if err != nil {
+			return err
+		}
+		if err := drain(ctx, rt.Consumers); err != nil {
+			return err
+		}
+		if slices.Equal(previous, ends) { // the previous round appended nothing that could set a deadline
+			return nil
+		}
+		previous = ends
+	}
+}
 
 // Drain waits until the consumer's group has acknowledged all records, except those whose
 // [ConsumerConfig.Delay] has not passed. See [Runtime.Drain] for details.

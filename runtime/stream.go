@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
 	"github.com/evtlog/evtlog/runtime/internal/positions"
@@ -60,6 +61,8 @@ type Stream struct {
 
 	// entityStats is nil until the entities of the stream have started.
 	entityStats atomic.Pointer[func() entitylog.Stats]
+	// scheduler is nil unless the entities have deadlines.
+	scheduler atomic.Pointer[deadlines.Scheduler]
 
 	// finalFlush calls archiveAfterStop once, for Close and Runtime.Stop.
 	finalFlush func() error

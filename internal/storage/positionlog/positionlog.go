@@ -2,6 +2,7 @@
 //
 // A snapshot is usually one record of the stream [evtlog.StreamName.Positions]. A larger snapshot
 // continues in further records, which name its first one. docs/contributing/formats/wire.md describes their content.
+// The checkpoints in [evtlog.StreamName.Deadlines] are divided in the same way.
 package positionlog
 
 import (

@@ -28,6 +28,9 @@ type Log interface {
 	// Start starts the actor that routes calls to the entities, and registers stats as the source
 	// of their counters. It fails if the stream is read-only.
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
+	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
+	// maxActive is the limit of active entities.
+	StartScheduler(ctx context.Context, wake Wake, maxActive int) error
 
 	// Append appends records atomically if the key's newest record is still last. The records must
 	// contain the key field, and Append sets their IDs. After an error, the caller must not use them.
@@ -65,6 +68,10 @@ type Log interface {
 
 	Snapshots
 }
+
+// Wake makes an entity fire its overdue deadlines. It returns the entity's next deadline in Unix
+// milliseconds, or zero, and the ID of the key's last record.
+type Wake func(ctx context.Context, key string) (next int64, last evtlog.ID, err error)
 
 // Snapshots stores the snapshots of a stream's entities, in Redis or in a data directory.
 type Snapshots interface {

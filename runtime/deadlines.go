@@ -1,0 +1,69 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
+	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+)
+
+func (l *entityLog) StartScheduler(ctx context.Context, wake entitylog.Wake, maxActive int) error {
+	s := l.stream
+	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
+		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, WaitDurable: s.waitIfArchived, Wake: wake, MaxActive: maxActive,
+	})
+	if err != nil {
+		return err
+	}
+	s.scheduler.Store(scheduler)
+	return nil
+}
+
+// waitIfArchived is [Stream.WaitArchived], but does nothing without an archive or for the zero ID.
+func (s *Stream) waitIfArchived(ctx context.Context, id evtlog.ID) error {
+	if s.archive == nil || id.IsZero() {
+		return nil
+	}
+	return s.WaitArchived(ctx, id)
+}
+
+// scheduledStreams returns the open streams whose entities have deadlines.
+func (rt *Runtime) scheduledStreams() []*Stream {
+	return slices.DeleteFunc(rt.Streams(), func(s *Stream) bool { return s.scheduler.Load() == nil })
+}
+
+// onClockAdvance does the work that becomes due when a test advances the clock.
+func (rt *Runtime) onClockAdvance(ctx context.Context) error {
+	for _, s := range rt.scheduledStreams() {
+		s.activity.Touch() // a sleeping scheduler has set its alarm in real time
+	}
+	return rt.removeAgedRecords(ctx)
+}
+
+// drainDeadlines fires the deadlines that have passed. It returns the ID of each scheduled stream's
+// last record before that.
+func (rt *Runtime) drainDeadlines(ctx context.Context) (ends []evtlog.ID, err error) {
+	for _, s := range rt.scheduledStreams() {
+		end, err := s.drainDeadlines(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("cannot drain the deadlines of %s: %w", s.name, err)
+		}
+		ends = append(ends, end)
+	}
+	return ends, nil
+}
+
+func (s *Stream) drainDeadlines(ctx context.Context) (end evtlog.ID, err error) {
+	end, err = lastID(ctx, s.reader.ReadKey, "")
+	if err != nil {
+		return end, err
+	}
+	if err := s.waitIfArchived(ctx, end); err != nil { // the scheduler reads only archived records
+		return end, err
+	}
+	return end, s.scheduler.Load().Drain(ctx)
+}

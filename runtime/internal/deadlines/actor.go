@@ -1,0 +1,285 @@
+package deadlines
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+)
+
+const (
+	// cycleInterval is how often the scheduler of an active stream looks for new records.
+	cycleInterval = 100 * time.Millisecond
+	// requestTimeout limits a request for the watermark, and checkpointTimeout the transfer of a checkpoint.
+	requestTimeout    = 5 * time.Second
+	checkpointTimeout = time.Minute
+)
+
+var errUnfired = errors.New("some deadlines have passed but have not fired")
+
+type (
+	// tick starts a cycle.
+	tick struct{}
+	// alarm means that the earliest timer is due.
+	alarm struct{}
+	// drainRequest asks to wake the entities that are due. The reply is nil if there are none.
+	drainRequest struct{ supervise.Request }
+)
+
+// worker is one incarnation of the scheduler's actor. Wake-ups run on their own goroutines.
+type worker struct {
+	*Scheduler
+	self  *supervise.Self
+	lease lease
+	slots slots
+	index *index
+
+	// loaded is false if the archive may have a checkpoint that is newer than the index.
+	loaded bool
+	// restarts is the value of [redislog.Log.Restarts] when Redis was last read.
+	restarts int64
+	// firing is true if the last cycle brought the index up to date and did not end in sleep.
+	firing bool
+	// lateSince is the time since which there have been late timers, or zero.
+	lateSince time.Time
+}
+
+// Receive implements [actor.Actor].
+func (w *worker) Receive(c actor.Context) {
+	switch m := c.Message().(type) {
+	case *actor.Started:
+		w.self.Ready()
+		w.runCycle()
+	case tick:
+		w.runCycle()
+	case alarm:
+		if w.firing {
+			w.wakeDue()
+		} else {
+			w.runCycle()
+		}
+	case *wakeUp:
+		w.finish(m)
+		if w.firing {
+			w.wakeDue()
+		}
+	case drainRequest:
+		m.Reply(w.drain(m.Context))
+	case *actor.Restarting, *actor.Stopping:
+		w.lease.release()
+	}
+}
+
+func (w *worker) runCycle() {
+	asleep := w.cfg.Activity.Run(w.self, cycleInterval, tick{}, func() error { return w.cycle(w.self.Context()) })
+	if asleep {
+		w.firing = false
+	}
+}
+
+// cycle returns nil if the actor may sleep until the stream changes or the alarm arrives.
+func (w *worker) cycle(ctx context.Context) error {
+	w.firing = false
+	if err := w.lease.refresh(ctx); err != nil {
+		return errors.Join(err, w.countTimers())
+	}
+	if !w.lease.held {
+		w.standBy()
+		return activity.ErrUnfinished
+	}
+	if err := w.catchUp(ctx); err != nil {
+		return errors.Join(err, w.countTimers())
+	}
+	w.firing = true
+	w.wakeDue()
+	overdue := w.countTimers()
+	if err := w.saveIfDue(ctx); err != nil {
+		return err
+	}
+	if overdue != nil {
+		return activity.WaitingError{Reason: overdue}
+	}
+	return w.checkFinished(ctx)
+}
+
+func (w *worker) standBy() {
+	w.loaded, w.lateSince = false, time.Time{}
+	w.pending.Store(0)
+	w.overdue.Store(0)
+}
+
+// checkFinished keeps the actor awake while wake-ups are outstanding or records await archiving,
+// because the progress of the archive alone would not wake it.
+func (w *worker) checkFinished(ctx context.Context) error {
+	if !w.index.isSettled(w.cfg.Now()) {
+		return activity.ErrUnfinished
+	}
+	unread, _, err := w.cfg.Redis.Page(ctx, w.index.through, evtid.Max, 1)
+	if err != nil {
+		return err
+	}
+	if len(unread) > 0 {
+		return activity.ErrUnfinished
+	}
+	return nil
+}
+
+func (w *worker) drain(ctx context.Context) error {
+	if err := w.catchUp(ctx); err != nil {
+		return err
+	}
+	w.wakeDue()
+	overdue := w.countTimers()
+	if w.index.isSettled(w.cfg.Now()) {
+		return nil
+	}
+	if overdue != nil {
+		return overdue
+	}
+	return errUnfired
+}
+
+// catchUp indexes the new records. After an error, the next call resumes where this one stopped.
+func (w *worker) catchUp(ctx context.Context) error {
+	if err := w.load(ctx); err != nil {
+		return fmt.Errorf("cannot read the checkpoint of deadlines: %w", err)
+	}
+	end, err := w.durableEnd(ctx)
+	if err != nil {
+		return err
+	}
+	w.discardIfInvalid(end)
+	if end == w.index.through {
+		return nil
+	}
+	now, plain := w.cfg.Now(), map[string]evtlog.ID{}
+	for r, err := range w.read(ctx, w.index.through, end) {
+		if err != nil {
+			return fmt.Errorf("cannot read new deadlines: %w", err)
+		}
+		w.index.add(r, now, plain)
+	}
+	w.index.through = end
+	return nil
+}
+
+// durableEnd returns the ID up to which records may be indexed.
+func (w *worker) durableEnd(ctx context.Context) (evtlog.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if w.cfg.Archive != nil {
+		return w.cfg.Reader.Watermark(ctx)
+	}
+	end, _, err := w.cfg.Reader.End(ctx)
+	return end, err
+}
+
+// discardIfInvalid starts a new index if the log may have lost indexed records. Without an archive,
+// that can happen whenever Redis restarts.
+func (w *worker) discardIfInvalid(end evtlog.ID) {
+	restarts := w.cfg.Redis.Restarts()
+	mayHaveLostData := w.cfg.Archive == nil && restarts != w.restarts
+	w.restarts = restarts
+	if mayHaveLostData || end.Less(w.index.through) {
+		w.index = newIndex()
+	}
+}
+
+func (w *worker) load(ctx context.Context) error {
+	if w.loaded || w.cfg.Archive == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	stored, err := loadCheckpoint(ctx, w.cfg.Archive, w.cfg.Stream)
+	if err != nil {
+		return err
+	}
+	if w.index.through.Less(stored.through) {
+		w.index = stored
+	}
+	w.loaded = true
+	return nil
+}
+
+func (w *worker) saveIfDue(ctx context.Context) error {
+	if w.cfg.Archive == nil || !w.index.needsCheckpoint() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	defer cancel()
+	if err := saveCheckpoint(ctx, w.cfg.Archive, w.cfg.Stream, w.index); err != nil {
+		return fmt.Errorf("cannot store the checkpoint of deadlines: %w", err)
+	}
+	w.index.unsaved = 0
+	return nil
+}
+
+// wakeDue starts wake-ups for the timers that are due, and sets the alarm for the next timer. If the
+// slots run out, the next cycle or the end of a wake-up continues.
+func (w *worker) wakeDue() {
+	now := w.cfg.Now()
+	for w.index.isDue(now) {
+		if !w.slots.hasRoom(time.Now()) {
+			return
+		}
+		id := w.index.take()
+		w.start(id)
+	}
+	if first, ok := w.index.waiting.Min(); ok {
+		w.self.After(time.UnixMilli(first.at).Sub(now), alarm{})
+	}
+}
+
+func (w *worker) start(id evtlog.ID) {
+	u := &wakeUp{index: w.index, id: id, began: time.Now()}
+	w.slots.add(u)
+	w.self.Go(func(ctx context.Context) error {
+		u.next, u.err = w.wake(ctx, id)
+		w.self.Send(u)
+		return nil
+	})
+}
+
+func (w *worker) finish(u *wakeUp) {
+	w.slots.remove(u)
+	// A single gap proves nothing, because Redis may have lost records in the middle of the entity's read.
+	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
+	switch {
+	case u.err == nil:
+		u.index.succeed(u.id, u.next)
+	case hasLastingGap:
+		w.cfg.Logger.Warn("deadline dropped, because earlier records of its key were removed", "stream", w.cfg.Stream, "id", u.id)
+		u.index.remove(u.id)
+	default:
+		u.index.fail(u.id, u.err, w.cfg.Now())
+	}
+}
+
+// countTimers updates the result of [Scheduler.Counts], and returns an error if overdue timers need an
+// operator's attention. Late timers are normal for a short time after a restart.
+func (w *worker) countTimers() error {
+	failing, err := w.index.failing()
+	late := w.index.late(w.cfg.Now())
+	w.pending.Store(int64(len(w.index.times)))
+	w.overdue.Store(int64(failing + late))
+	if late == 0 {
+		w.lateSince = time.Time{}
+	} else if w.lateSince.IsZero() {
+		w.lateSince = time.Now()
+	}
+	switch {
+	case failing > 0:
+		return fmt.Errorf("deadlines are overdue (%d in all): %w", failing+late, err)
+	case late > 0 && time.Since(w.lateSince) >= overdueAfter:
+		return fmt.Errorf("deadlines are overdue (%d in all): entities cannot be woken fast enough; check Redis, the archive and MaxActive", late)
+	}
+	return nil
+}

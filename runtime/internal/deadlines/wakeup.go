@@ -1,0 +1,88 @@
+package deadlines
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+)
+
+const (
+	// wakeTimeout limits one wake-up. An entity resumes an interrupted rebuild at the next attempt.
+	wakeTimeout = 10 * time.Second
+	// maxRecent limits the running wake-ups that began less than slowAfter ago. Older ones do not
+	// count, so that hanging entities do not hold up the others.
+	maxRecent = 256
+	slowAfter = 250 * time.Millisecond
+)
+
+var errStateBehind = errors.New("the entity's state does not include the record yet")
+
+// wakeUp is one attempt to fire a timer. It is sent to the actor when it has ended.
+type wakeUp struct {
+	// index is the index that contained the timer, which may have been replaced since.
+	index *index
+	id    evtlog.ID
+	began time.Time
+
+	next timer
+	err  error
+}
+
+// slots limits the concurrency of wake-ups.
+type slots struct {
+	limit   int
+	running []*wakeUp // oldest first
+}
+
+func (s *slots) hasRoom(now time.Time) bool {
+	n := len(s.running)
+	if n >= s.limit {
+		return false
+	}
+	return n < maxRecent || now.Sub(s.running[n-maxRecent].began) >= slowAfter
+}
+
+func (s *slots) add(u *wakeUp) { s.running = append(s.running, u) }
+
+func (s *slots) remove(u *wakeUp) {
+	i := slices.Index(s.running, u)
+	s.running = slices.Delete(s.running, i, i+1)
+}
+
+// wake calls the entity to which a record belongs, and returns the key's next timer. That timer
+// refers to the key's last record, so that several timers of one key merge into one.
+func (s *Scheduler) wake(ctx context.Context, id evtlog.ID) (timer, error) {
+	ctx, cancel := context.WithTimeout(ctx, wakeTimeout)
+	defer cancel()
+	key, err := s.keyOf(ctx, id)
+	if err != nil {
+		return timer{}, fmt.Errorf("cannot read record %s: %w", id, err)
+	}
+	if key == "" {
+		return timer{}, nil
+	}
+	next, last, err := s.cfg.Wake(ctx, key)
+	if err != nil {
+		return timer{}, err
+	}
+	if last.Less(id) { // for example, because the key has just been erased
+		return timer{}, fmt.Errorf("cannot fire the deadline of record %s: %w", id, errStateBehind)
+	}
+	// Until the last record is archived, a loss of Redis can bring the old deadline back.
+	if err := s.cfg.WaitDurable(ctx, last); err != nil {
+		return timer{}, err
+	}
+	return timer{next, last}, nil
+}
+
+// keyOf returns the key of a record, or "" if the record has been erased or has expired.
+func (s *Scheduler) keyOf(ctx context.Context, id evtlog.ID) (string, error) {
+	for r, err := range s.read(ctx, id.Prev(), id) {
+		return r.Key(), err
+	}
+	return "", nil
+}
