@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/runtime/internal/deadlines"
 )
 
 // Erase removes all records and dead letters with the given keys from Redis, the archive and the
@@ -44,7 +48,7 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 		return 0, err
 	}
 	defer s.invalidateCopies()
-	erased, incomplete := s.eraseOwn(ctx, keys)
+	erased, incomplete := s.eraseWithDeadlines(ctx, keys)
 	if _, restIsErased := errors.AsType[*lifecycle.UnarchivableError](incomplete); incomplete != nil && !restIsErased {
 		return erased, incomplete
 	}
@@ -59,6 +63,35 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 		}
 	}
 	return erased, incomplete
+}
+
+// eraseWithDeadlines is eraseOwn, but also removes the events of deadlines that fire meanwhile, which
+// the caller cannot prevent. An entity stops firing once it notices that its first record is gone:
+// immediately in this process, and within [staleness.MaxAge] in others.
+func (s *Stream) eraseWithDeadlines(ctx context.Context, keys []string) (erased int, err error) {
+	for _, pause := range []time.Duration{0, 0, staleness.MaxAge} {
+		if err := supervise.Wait(ctx, pause); err != nil {
+			return erased, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
+		}
+		end, _, err := s.reader.End(ctx)
+		if err != nil {
+			return erased, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
+		}
+		n, err := s.eraseOwn(ctx, keys)
+		erased += n
+		if err != nil {
+			return erased, err
+		}
+		s.rt.copies.Invalidate()
+		keys, err = deadlines.PartlyErased(keys, s.reader.Read(ctx, evtlog.Window{After: end}))
+		if err != nil {
+			return erased, fmt.Errorf("cannot verify the erasure from %s: %w", s.name, err)
+		}
+		if len(keys) == 0 {
+			return erased, nil
+		}
+	}
+	return erased, fmt.Errorf("cannot erase all records from %s: the entities of %d keys are still appending events; erase the keys again", s.name, len(keys))
 }
 
 // eraseOwn erases keys in the stream and its groups, but not in its dead-letter stream.
