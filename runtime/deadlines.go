@@ -10,25 +10,24 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
+func (l *entityLog) CheckDeadlines() error {
+	if l.stream.hasExternalArchive() {
+		return configError("ExternalArchive", true, "entities with a Deadline need access to the archive; set Archive instead")
+	}
+	return nil
+}
+
 func (l *entityLog) StartScheduler(ctx context.Context, wake entitylog.Wake, maxActive int) error {
 	s := l.stream
 	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
 		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
-		Logger: s.rt.cfg.Logger, Now: s.rt.Now, WaitDurable: s.waitIfArchived, Wake: wake, MaxActive: maxActive,
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, MaxActive: maxActive,
 	})
 	if err != nil {
 		return err
 	}
 	s.scheduler.Store(scheduler)
 	return nil
-}
-
-// waitIfArchived is [Stream.WaitArchived], but does nothing without an archive or for the zero ID.
-func (s *Stream) waitIfArchived(ctx context.Context, id evtlog.ID) error {
-	if s.archive == nil || id.IsZero() {
-		return nil
-	}
-	return s.WaitArchived(ctx, id)
 }
 
 // scheduledStreams returns the open streams whose entities have deadlines.
@@ -62,8 +61,10 @@ func (s *Stream) drainDeadlines(ctx context.Context) (end evtlog.ID, err error) 
 	if err != nil {
 		return end, err
 	}
-	if err := s.waitIfArchived(ctx, end); err != nil { // the scheduler reads only archived records
-		return end, err
+	if s.archive != nil && !end.IsZero() { // the scheduler reads only archived records
+		if err := s.WaitArchived(ctx, end); err != nil {
+			return end, err
+		}
 	}
 	return end, s.scheduler.Load().Drain(ctx)
 }

@@ -28,6 +28,13 @@ type EntityStats struct {
 	// Accepted counts the calls that were queued, and Overloaded counts the calls that were
 	// rejected with [evtlog.ErrOverloaded].
 	Accepted, Overloaded int64
+	// Blocked is the number of keys that reject calls because a command has been running for more
+	// than five seconds.
+	Blocked int
+	// Deadlines is the approximate number of pending deadlines. Overdue counts those that are at
+	// least five seconds late, or whose entity keeps failing. Both cover the whole stream, and are
+	// zero while another process is firing its deadlines.
+	Deadlines, Overdue int
 }
 
 // Entities returns the counters of the stream's entities. ok is false until entity.Start has started them.
@@ -36,7 +43,12 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 	if read == nil {
 		return EntityStats{}, false
 	}
-	return EntityStats((*read)()), true
+	own := (*read)()
+	stats = EntityStats{Active: own.Active, Waiting: own.Waiting, Accepted: own.Accepted, Overloaded: own.Overloaded, Blocked: own.Blocked}
+	if scheduler := a.stream.scheduler.Load(); scheduler != nil {
+		stats.Deadlines, stats.Overdue = scheduler.Counts()
+	}
+	return stats, true
 }
 
 // entityLog implements [entitylog.Log], which documents its methods.

@@ -41,7 +41,8 @@ type Entities[S, E any] struct {
 
 // Start enables entities for a stream. Call it once per stream in each process, and share the
 // result. ctx applies only to the Start call; the entities run until the stream is closed. They
-// appear in the runtime's health report as "stream/<name>/entities".
+// appear in the runtime's health report as "stream/<name>/entities", and the scheduler of their
+// deadlines as "stream/<name>/deadlines".
 //
 // Start returns an [*evtlog.ConfigError] if cfg is invalid, and [evtlog.ErrReadOnlyStream] if the
 // stream was opened with ReadOnly.
@@ -55,6 +56,11 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 		cfg: cfg, log: bridge.EntityLog(stream).(entitylog.Log), queues: newQueues[S, E](cfg.MaxActive),
 		snapshotVersion: cfg.Snapshot + " " + state.hash, commandLimit: maxCommandTime,
 	}
+	if cfg.Deadline != nil {
+		if err := es.log.CheckDeadlines(); err != nil {
+			return nil, err
+		}
+	}
 	router, err := es.log.Start(ctx, supervise.Spec{
 		Name: "entities", Stage: supervise.Entities, New: es.newRouter,
 		Children: actor.NewRestartingStrategy(), Depth: es.queues.depth,
@@ -66,6 +72,11 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 		return nil, fmt.Errorf("cannot start the entities of %s: %w", stream.Name(), err)
 	}
 	es.router = router
+	if cfg.Deadline != nil {
+		if err := es.log.StartScheduler(ctx, es.wake, cfg.MaxActive); err != nil { // the stream is closing
+			return nil, fmt.Errorf("cannot start the entities of %s: %w", stream.Name(), err)
+		}
+	}
 	return es, nil
 }
 

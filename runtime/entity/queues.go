@@ -134,7 +134,7 @@ func (qs *queues[S, E]) depth() int { return int(qs.calls.Load()) }
 func (qs *queues[S, E]) stats() entitylog.Stats {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	return entitylog.Stats{Active: len(qs.byKey), Waiting: qs.depth(), Accepted: qs.accepted, Overloaded: qs.overloaded}
+	return entitylog.Stats{Active: len(qs.byKey), Waiting: qs.depth(), Blocked: qs.blocked, Accepted: qs.accepted, Overloaded: qs.overloaded}
 }
 
 // notification tells the caller of add which actor to wake. It is the zero value if the entity is

@@ -2,6 +2,7 @@ package entity
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -29,6 +30,9 @@ type activation[S, E any] struct {
 // evictIdle is the periodic message that makes the router stop idle entities.
 type evictIdle struct{}
 
+// blockedChanged tells the router that the number of blocked keys has changed.
+type blockedChanged struct{}
+
 func (es *Entities[S, E]) newRouter(self *supervise.Self) actor.Actor {
 	r := &router[S, E]{Entities: es, self: self}
 	r.props = actor.PropsFromProducer(func() actor.Actor { return &entity[S, E]{Entities: es} }, actor.WithDispatcher(&r.workers))
@@ -55,12 +59,22 @@ func (r *router[S, E]) Receive(c actor.Context) {
 		}
 		r.workers.stopIdle()
 		r.self.After(max(r.cfg.Idle/4, time.Millisecond), evictIdle{})
+	case blockedChanged:
+		r.self.Report(r.checkBlocked())
 	case *actor.Restarting:
 		r.workers.close()
 	case *actor.Stopping:
 		r.workers.close()
 		r.finishAppends()
 	}
+}
+
+func (r *router[S, E]) checkBlocked() error {
+	blocked := r.queues.stats().Blocked
+	if blocked == 0 {
+		return nil
+	}
+	return fmt.Errorf(`keys are blocked (%d in all): their commands have run for more than %s; search the log for "entity is blocked"`, blocked, maxCommandTime)
 }
 
 // spawn starts an entity for q unless one exists. It reads q.actor without the lock, because only

@@ -21,6 +21,7 @@ func (h *history[S, E]) watch(running *call[S, E]) (stop func()) {
 	timer := time.AfterFunc(h.commandLimit, func() {
 		defer close(marked)
 		h.queues.block(h.key, running)
+		h.router.Send(blockedChanged{})
 		h.log.Logger().Error("entity is blocked", "stream", h.log.Name(), "key", h.key, "err", errBlocked)
 	})
 	return func() {
@@ -28,6 +29,7 @@ func (h *history[S, E]) watch(running *call[S, E]) (stop func()) {
 		if !inTime {
 			<-marked
 			h.queues.unblock(h.key)
+			h.router.Send(blockedChanged{})
 		}
 	}
 }

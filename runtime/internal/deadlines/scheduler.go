@@ -34,8 +34,6 @@ type Config struct {
 	Activity *activity.Tracker
 	Logger   *slog.Logger
 	Now      func() time.Time
-	// WaitDurable waits until a record is archived, if the stream has an archive.
-	WaitDurable func(context.Context, evtlog.ID) error
 
 	Wake entitylog.Wake
 	// MaxActive is the limit of active entities, of which the scheduler keeps at most half busy.

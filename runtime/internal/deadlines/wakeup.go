@@ -72,10 +72,6 @@ func (s *Scheduler) wake(ctx context.Context, id evtlog.ID) (timer, error) {
 	if last.Less(id) { // for example, because the key has just been erased
 		return timer{}, fmt.Errorf("cannot fire the deadline of record %s: %w", id, errStateBehind)
 	}
-	// Until the last record is archived, a loss of Redis can bring the old deadline back.
-	if err := s.cfg.WaitDurable(ctx, last); err != nil {
-		return timer{}, err
-	}
 	return timer{next, last}, nil
 }
 

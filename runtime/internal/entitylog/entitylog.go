@@ -28,6 +28,8 @@ type Log interface {
 	// Start starts the actor that routes calls to the entities, and registers stats as the source
 	// of their counters. It fails if the stream is read-only.
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
+	// CheckDeadlines returns an [*evtlog.ConfigError] if this process cannot schedule deadlines.
+	CheckDeadlines() error
 	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
 	// maxActive is the limit of active entities.
 	StartScheduler(ctx context.Context, wake Wake, maxActive int) error
@@ -70,7 +72,8 @@ type Log interface {
 }
 
 // Wake makes an entity fire its overdue deadlines. It returns the entity's next deadline in Unix
-// milliseconds, or zero, and the ID of the key's last record.
+// milliseconds, or zero, and the ID of the key's last record. If the stream has an archive, Wake must
+// wait until that record is archived, because a loss of Redis could otherwise bring the old deadline back.
 type Wake func(ctx context.Context, key string) (next int64, last evtlog.ID, err error)
 
 // Snapshots stores the snapshots of a stream's entities, in Redis or in a data directory.
@@ -95,10 +98,10 @@ type Snapshot struct {
 	TTL time.Duration
 }
 
-// Stats has the same fields as runtime.EntityStats, which documents them.
+// Stats contains the counters of the entities themselves. runtime.EntityStats documents the fields.
 type Stats struct {
-	Active, Waiting      int
-	Accepted, Overloaded int64
+	Active, Waiting, Blocked int
+	Accepted, Overloaded     int64
 }
 
 // Removals tells an entity whether its state may depend on records that no longer exist.

@@ -1,0 +1,160 @@
+package deadlines
+
+import (
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+)
+
+func id(n int) evtlog.ID { return archivetest.ID(n) }
+
+func record(n int, key string, fields ...evtlog.Field) evtlog.Record {
+	return evtlog.Record{ID: id(n), Fields: append(fields, evtlog.F("key", key))}
+}
+
+func seq(text string) evtlog.Field { return evtlog.F("seq", text) }
+
+func TestMarksSurviveEncoding(t *testing.T) {
+	for _, want := range []Mark{{At: 1}, {Replaces: id(1)}, {At: math.MaxInt64, Replaces: evtid.Max}} {
+		if got, ok := MarkOf(record(2, "a", seq("1"), want.Field())); !ok || got != want {
+			t.Errorf("%+v is decoded as %+v, %t", want, got, ok)
+		}
+		if size := evtlog.Size([]evtlog.Field{want.Field()}); size > MaxFieldBytes {
+			t.Errorf("%+v takes %d bytes", want, size)
+		}
+	}
+	for _, value := range []string{"", "-1", "tomorrow", "1 x"} {
+		if _, ok := MarkOf(record(1, "a", seq("1"), evtlog.F("deadline", value))); ok {
+			t.Errorf("%q is a mark", value)
+		}
+	}
+}
+
+func TestMillisNeverMakesADeadlineEarlier(t *testing.T) {
+	for at, want := range map[time.Time]int64{{}: 0, time.Unix(-5, 0): 1, time.Unix(1, 0): 1000, time.Unix(1, 1): 1001} {
+		if got := Millis(at); got != want {
+			t.Errorf("%s gives %d, want %d", at, got, want)
+		}
+	}
+}
+
+func TestIndexFollowsRecords(t *testing.T) {
+	x, plain := newIndex(), map[string]evtlog.ID{}
+	for _, r := range []evtlog.Record{
+		record(1, "moved", seq("1"), Mark{At: 100}.Field()),
+		record(2, "cleared", seq("1"), Mark{At: 200}.Field()),
+		record(3, "moved", seq("2"), Mark{300, id(1)}.Field()),
+		record(4, "cleared", seq("2"), Mark{0, id(2)}.Field()),
+		record(5, "moved", seq("3")),
+		record(6, "plain"),
+		record(7, "plain", Mark{400, id(3)}.Field()), // the application's own field
+		{ID: id(8)},
+	} {
+		x.add(r, time.UnixMilli(50), plain)
+	}
+	if got, want := x.waiting.Items(), []timer{{50, id(7)}, {300, id(3)}}; !slices.Equal(got, want) || len(x.times) != 2 {
+		t.Errorf("the timers are %v, want %v", got, want)
+	}
+}
+
+func TestAFailingTimerBacksOffAndBecomesOverdue(t *testing.T) {
+	x, now, broken := newIndex(), time.Unix(100, 0), errors.New("broken")
+	x.set(timer{1, id(1)})
+	if x.late(now) != 1 {
+		t.Error("the timer is not late")
+	}
+	for i, delay := range []int64{100, 200, 400} {
+		if n, _ := x.failing(); n != 0 {
+			t.Errorf("the timer is overdue after %d failures", i)
+		}
+		x.fail(x.take(), broken, now)
+		if got := x.times[id(1)] - now.UnixMilli(); got != delay || x.isSettled(now) {
+			t.Errorf("the retry follows after %d ms, want %d", got, delay)
+		}
+	}
+	if n, err := x.failing(); n != 1 || !errors.Is(err, broken) {
+		t.Errorf("%d timers fail with %v", n, err)
+	}
+	x.succeed(x.take(), timer{})
+	if !x.isSettled(now) || len(x.times) != 0 {
+		t.Errorf("a success leaves %+v", x)
+	}
+}
+
+func TestSlowWakeUpsMakeRoomUpToTheLimit(t *testing.T) {
+	s, now := slots{limit: maxRecent + 10}, time.Now()
+	for _, want := range []int{maxRecent, s.limit, s.limit} {
+		for s.hasRoom(now) {
+			s.add(&wakeUp{began: now})
+		}
+		if len(s.running) != want {
+			t.Errorf("%d wake-ups are running, want %d", len(s.running), want)
+		}
+		now = now.Add(slowAfter)
+	}
+}
+
+func indexOf(timers int) *index {
+	x := newIndex()
+	x.through = id(timers + 1)
+	for n := 1; n <= timers; n++ {
+		x.set(timer{int64(n), id(n)})
+	}
+	return x
+}
+
+func TestACheckpointReplacesThePreviousOne(t *testing.T) {
+	a, large := archivetest.NewMemory(), indexOf(partBytes/timerBytes+1)
+	large.take() // a crash may interrupt the wake-up
+	for _, want := range []*index{indexOf(3), large, indexOf(0)} {
+		if err := saveCheckpoint(t.Context(), a, "q/s", want); err != nil {
+			t.Fatal(err)
+		}
+		got, err := loadCheckpoint(t.Context(), a, "q/s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got.through != want.through || !maps.Equal(got.times, want.times) || got.waiting.Len() != len(want.times) {
+			t.Errorf("%d timers were saved, and %d loaded", len(want.times), len(got.times))
+		}
+	}
+}
+
+func TestAnIncompleteCheckpointIsIgnored(t *testing.T) {
+	older, newer := encodeCheckpoint(indexOf(1), id(10)), encodeCheckpoint(indexOf(2), id(20))
+	for name, c := range map[string]struct {
+		records []evtlog.Record
+		through evtlog.ID
+	}{
+		"both complete":    {slices.Concat(older, newer), id(3)},
+		"no end":           {slices.Concat(older, newer[:1]), id(2)},
+		"no beginning":     {newer[1:], evtlog.ID{}},
+		"parts of the two": {slices.Concat(older[:1], newer[1:]), evtlog.ID{}},
+	} {
+		if got := decodeNewest(c.records).through; got != c.through {
+			t.Errorf("%s: the index ends at %q, want %q", name, got, c.through)
+		}
+	}
+}
+
+func TestPartlyErasedSparesNewAndUnrelatedKeys(t *testing.T) {
+	mark := Mark{At: 1}.Field()
+	keys, err := PartlyErased([]string{"fired", "new", "plain"}, func(yield func(evtlog.Record, error) bool) {
+		yield(record(1, "fired", seq("7"), mark), nil)
+		yield(record(2, "fired", seq("8"), mark), nil)
+		yield(record(3, "new", seq("1")), nil)
+		yield(record(4, "new", seq("2"), mark), nil)
+		yield(record(5, "plain", mark), nil)
+		yield(record(6, "other", seq("7"), mark), nil)
+	})
+	if err != nil || !slices.Equal(keys, []string{"fired"}) {
+		t.Errorf("the keys are %q, %v", keys, err)
+	}
+}
