@@ -51,7 +51,7 @@ func TestRoundContinuesOnABackupTakenDuringPlay(t *testing.T) {
 	s := start(t, "-data", restored)
 	call[verdict](t, s, guess("p0", near)) // a retry, which must not count again
 	call[verdict](t, s, guess("ada", secret))
-	wait.For(t, "the message to the former leader", func() bool { return call[message](t, s, "GET /inboxes/p0").By == "ada" })
+	wait.For(t, "the message to the former leader", func() bool { return call[player](t, s, "GET /players/p0").Beaten.By == "ada" })
 
 	got, _ := replayed(t, s)
 	want := []string{"opened " + secret}

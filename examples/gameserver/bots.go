@@ -52,10 +52,7 @@ func (b *bot) guess(ctx context.Context) error {
 		b.best, b.score = randomCode(), 0
 	}
 	code := vary(b.best)
-	if err := b.game.guess(ctx, b.round, b.name, code); err != nil {
-		return err
-	}
-	v, err := b.game.verdict(ctx, b.round, code)
+	v, err := b.game.guess(ctx, b.round, b.name, code)
 	if err != nil {
 		return err
 	}

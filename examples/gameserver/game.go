@@ -10,13 +10,15 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// game connects the rules in rules.go to evtlog. All state is in the log, so any number of servers
-// can run the same game.
+// game connects the rules in rules.go and player.go to evtlog. All state is in the log, so any
+// number of servers can run the same game.
 type game struct {
-	rt      *runtime.Runtime
-	log     *runtime.Stream
-	rounds  *entity.Entities[round, event]     // an actor for each round
-	inboxes *entity.Entities[message, message] // an actor for each player
+	rt       *runtime.Runtime
+	log      *runtime.Stream
+	rounds   *entity.Entities[round, event]        // an actor for each round
+	players  *entity.Entities[player, playerEvent] // an actor for each player
+	winnings *entity.View[winnings]
+	length   time.Duration // the duration of new rounds
 }
 
 // startGame opens the game's streams, and starts its entities and consumer groups, which run until
@@ -34,22 +36,28 @@ func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (
 		return nil, err
 	}
 	rounds, err := entity.Start(ctx, log, entity.Config[round, event]{
-		Apply: (*round).apply,
-		Types: events,
+		Apply:      (*round).apply,
+		Types:      events,
+		Deadline:   round.deadline,
+		OnDeadline: round.timeOut,
 	})
 	if err != nil {
 		return nil, err
 	}
-	cfg.Name = "codemojex/inboxes"
-	mail, err := rt.Open(ctx, cfg)
+	cfg.Name = "codemojex/players"
+	playerLog, err := rt.Open(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	inboxes, err := entity.Start(ctx, mail, entity.Config[message, message]{Apply: (*message).replace})
+	players, err := entity.Start(ctx, playerLog, entity.Config[player, playerEvent]{
+		Apply: (*player).apply,
+		Types: playerEvents,
+	})
 	if err != nil {
 		return nil, err
 	}
-	g := &game{rt: rt, log: log, rounds: rounds, inboxes: inboxes}
+	g := &game{rt: rt, log: log, rounds: rounds, players: players, length: length}
+	g.winnings = entity.NewView(players, (*winnings).apply)
 
 	// Both groups retry failed records indefinitely. If a server dies, another server claims its
 	// unacknowledged records after MinIdle.
@@ -57,38 +65,51 @@ func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (
 	if _, err := log.Group("notify").Consume(ctx, events.Handler(g.notify), group); err != nil {
 		return nil, err
 	}
-	group.Delay = length // delayed delivery acts as a round timer that survives a crash
-	_, err = log.Group("settle").Consume(ctx, events.Handler(g.settle), group)
+	_, err = log.Group("prizes").Consume(ctx, events.Handler(g.payPrize), group)
 	return g, err
 }
 
 // open starts the named round. It does nothing if the round is already in progress.
 func (g *game) open(ctx context.Context, name string) error {
-	written, err := g.rounds.Do(ctx, name, round.open)
-	g.announce(ctx, name, written.Events...)
+	result, err := g.rounds.Do(ctx, name, func(r round) ([]event, error) {
+		return r.open(g.rt.Now().Add(g.length))
+	})
+	g.announce(ctx, name, result.Events...)
 	return err
 }
 
 // guess scores, stores and announces a guess. The player and the code form the request ID, so a
-// retried guess counts only once.
-func (g *game) guess(ctx context.Context, name, player, code string) error {
-	requestID := player + " " + code
-	written, err := g.rounds.DoOnce(ctx, name, requestID, func(r round) ([]event, error) {
-		return r.guess(player, code)
+// retried guess counts only once, and receives the same verdict.
+func (g *game) guess(ctx context.Context, name, playerName, code string) (verdict, error) {
+	if _, err := g.players.Do(ctx, playerName, player.join); err != nil {
+		return verdict{}, err
+	}
+	requestID := playerName + " " + code
+	result, err := g.rounds.DoOnce(ctx, name, requestID, func(r round) ([]event, error) {
+		return r.guess(playerName, code)
 	})
-	g.announce(ctx, name, written.Events...)
-	return err
+	if err != nil {
+		return verdict{}, err
+	}
+	g.announce(ctx, name, result.Events...)
+	return scoreGuess(result.State().secret, code), nil
 }
 
-// settle ends a round when its time is up. Its consumer group delays each event by the duration of
-// a round, so the opened event arrives when the round should end.
-func (g *game) settle(ctx context.Context, d evtlog.Delivery, e event) error {
-	if _, ok := e.(opened); !ok {
+// payPrize pays the winner of a settled round. It then announces the end of the round, so that
+// browsers learn of a timeout, and fetch a leaderboard that includes the prize.
+func (g *game) payPrize(ctx context.Context, d evtlog.Delivery, e event) error {
+	end, ok := e.(settled)
+	if !ok {
 		return nil
 	}
-	written, err := g.rounds.Do(ctx, d.Key(), round.timeOut)
-	g.announce(ctx, d.Key(), written.Events...)
-	return err
+	if end.Winner != "" {
+		prize := won{Round: d.Key(), Coins: end.Score}
+		if _, err := g.players.DoFor(ctx, end.Winner, d, "prize", receive(prize)); err != nil {
+			return err
+		}
+	}
+	g.announce(ctx, d.Key(), end)
+	return nil
 }
 
 // notify sends a "you were beaten" message to a player who has just lost the lead.
@@ -97,10 +118,10 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 	if !ok || guess.Beats == "" {
 		return nil
 	}
-	beaten := message{ID: d.ID, To: guess.Beats, Round: d.Key(), By: guess.Player, Score: guess.Score}
-	written, err := g.inboxes.Do(ctx, beaten.To, beaten.ifNewer)
-	if len(written.Events) > 0 {
-		g.announce(ctx, d.Key(), beaten)
+	message := beaten{To: guess.Beats, Round: d.Key(), By: guess.Player, Score: guess.Score}
+	result, err := g.players.DoFor(ctx, message.To, d, "notify", receive(message))
+	if len(result.Events) > 0 {
+		g.announce(ctx, d.Key(), message)
 	}
 	return err
 }

@@ -6,9 +6,10 @@
 // Open http://127.0.0.1:8080/ in two windows. If you kill and restart the server, the round
 // continues.
 //
-// Start reading at game.go, which sets up the entities, consumer groups and announcements. rules.go
-// and code.go contain the game logic, read.go the queries, web.go the HTTP routes, and bots.go the
-// computer players. docs/tutorials/game-server.md explains the design.
+// Start reading at game.go, which sets up the entities, consumer groups and announcements.
+// rules.go, player.go and code.go contain the game logic, read.go and leaderboard.go the queries,
+// web.go the HTTP routes, and bots.go the computer players. docs/tutorials/game-server.md explains
+// the design.
 package main
 
 import (
@@ -43,7 +44,7 @@ func main() {
 	flag.StringVar(&o.redis, "redis", "", "`URL` of a Redis server shared by several game servers (requires -nodes)")
 	flag.StringVar(&o.nodes, "nodes", "", "comma-separated `addresses` of the archive nodes (requires -redis)")
 	flag.StringVar(&o.bots, "bots", "mira,jonas", "comma-separated `names` of the computer players")
-	flag.DurationVar(&o.length, "round", 2*time.Minute, "duration of a round, which must be the same on all servers")
+	flag.DurationVar(&o.length, "round", 2*time.Minute, "duration of new rounds")
 	flag.Parse()
 	if err := run(context.Background(), o); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -87,7 +88,7 @@ func play(ctx context.Context, rt *runtime.Runtime, o options) (err error) {
 	if err := startBots(g, splitList(o.bots)); err != nil {
 		return err
 	}
-	return serve(ctx, o.addr, site{game: g, length: o.length}.routes())
+	return serve(ctx, o.addr, site{game: g}.routes())
 }
 
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -19,8 +20,8 @@ var (
 	desktop = browser.View{Width: 1280, Height: 800, Dark: true}
 )
 
-// player is a person with the page open.
-type player struct {
+// visitor is a person with the page open.
+type visitor struct {
 	*browser.Page
 	t    *testing.T
 	name string
@@ -34,10 +35,10 @@ func startBrowser(t *testing.T) *browser.Browser {
 }
 
 // enter opens the page under a name, and waits until it shows the round.
-func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View) player {
+func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View) visitor {
 	page, err := b.Open(url+"/page/game.css", view)
 	must(t, err)
-	p := player{Page: page, t: t, name: name}
+	p := visitor{Page: page, t: t, name: name}
 	p.run(fmt.Sprintf(`sessionStorage.player = %q`, name))
 	must(t, p.Go(url))
 	p.until(`document.querySelector("#clock").textContent && document.body.dataset.server === "up"`)
@@ -51,13 +52,13 @@ func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View
 	return p
 }
 
-func (p player) run(script string) {
+func (p visitor) run(script string) {
 	p.t.Helper()
 	_, err := browser.Eval[bool](p.Page, script+"; true")
 	must(p.t, err)
 }
 
-func (p player) until(expression string) {
+func (p visitor) until(expression string) {
 	p.t.Helper()
 	if _, err := p.Until(expression, wait.Timeout); err != nil {
 		text, _ := browser.Eval[string](p.Page, "document.body.innerText")
@@ -66,13 +67,13 @@ func (p player) until(expression string) {
 }
 
 // sees waits until the visible elements of a selector have the given texts, joined by commas.
-func (p player) sees(selector, texts string) {
+func (p visitor) sees(selector, texts string) {
 	p.t.Helper()
 	p.until(fmt.Sprintf(`[...document.querySelectorAll(%q)].filter(e => e.checkVisibility()).map(e => e.textContent).join() === %q`, selector, texts))
 }
 
 // guess types a code, and sends it.
-func (p player) guess(code string) {
+func (p visitor) guess(code string) {
 	p.t.Helper()
 	for _, emoji := range code {
 		must(p.t, p.Press(string("qwertyasdfgh"[slices.Index([]rune(emojis), emoji)])))
@@ -83,7 +84,7 @@ func (p player) guess(code string) {
 func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	tools.Test(t)
 	t.Parallel()
-	b, began := startBrowser(t), time.Now()
+	b := startBrowser(t)
 	flags := []string{"-data", directoryWithARound(t), "-addr", redistest.FreeAddr(t)}
 	s := start(t, flags...)
 	ada, bob := enter(t, b, s.URL, "ada", phone), enter(t, b, s.URL, "bob", desktop)
@@ -112,36 +113,65 @@ func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	ada.sees("#guesses b", "240,560")
 	bob.sees("#toast", "You were beaten by ada, with 560")
 
-	// The round has been an hour long so far, so that it cannot end early on a slow machine.
-	// Restart with a length that makes it end soon.
-	s.Kill()
-	length := time.Since(began).Round(time.Second) + 3*time.Second
-	s = start(t, append(flags, "-round", length.String())...)
-	ada.sees("#result h2", "You win!")
-	bob.sees("#result h2", "ada wins")
-	got, lasted := replayed(t, s)
-	if want := []string{"opened " + secret, "scored ada " + far, "scored bob " + near, "scored ada " + nearer, "settled ada"}; !slices.Equal(got, want) {
+	ada.guess(secret)
+	ada.sees("#result h2", "You cracked it!")
+	bob.sees("#result h2", "ada cracked it")
+	bob.sees("#leaderboard li > *", "1. ada,600")
+	got, _ := replayed(t, s)
+	if want := []string{"opened " + secret, "scored ada " + far, "scored bob " + near, "scored ada " + nearer, "scored ada " + secret, "settled ada"}; !slices.Equal(got, want) {
 		t.Errorf("the replay is %q, want %q", got, want)
 	}
-	if lasted < length {
-		t.Errorf("a round of %s was settled after %s", length, lasted)
+	for _, p := range []visitor{ada, bob} {
+		p.until(`document.querySelectorAll("#lanes i").length === 4 && document.querySelector("#source").textContent.includes(" 6 records ")`)
 	}
-	for _, p := range []player{ada, bob} {
-		p.until(`document.querySelectorAll("#lanes i").length === 3 && document.querySelector("#source").textContent.includes(" 5 records ")`)
-	}
-	ada.sees("#then b", "560,460")
+	ada.sees("#then b", "600,460")
 	ada.run(`scrub.value = 0; scrub.oninput()`)
 	ada.sees("#then b", ",")
 
-	// This kill may cause the opened event to be redelivered, which must not change the round.
+	// This kill may cause the settled event to be redelivered, which must not pay a second prize.
 	s.Kill()
 	s = start(t, append(flags, "-round", "1s")...)
 	ada.run(`again.click()`)
 	ada.sees("#round", "Round 2")
 	ada.sees("#result h2", "Time is up")
+	ada.sees("#coins", "You have 600 coins")
 	if again, _ := replayed(t, s); !slices.Equal(again, got) {
 		t.Errorf("after another kill the replay is %q", again)
 	}
+}
+
+func TestKillJustBeforeTheDeadlineSettlesAndPaysOnce(t *testing.T) {
+	tools.Test(t)
+	t.Parallel()
+	b, dir := startBrowser(t), t.TempDir()
+	flags := []string{"-data", dir, "-addr", redistest.FreeAddr(t)}
+	s := start(t, append(flags, "-round=10s")...)
+	ada := enter(t, b, s.URL, "ada", phone)
+	// The secret is random. These two codes contain all the emojis, so at least one code scores.
+	prize := max(call[verdict](t, s, guess("ada", miss)).Score, call[verdict](t, s, guess("ada", far)).Score)
+	ends, err := time.Parse(time.RFC3339, watch(t, s, "")[0]["ends"])
+	must(t, err)
+
+	wait.For(t, "the last half second", func() bool { return time.Until(ends) < time.Second/2 })
+	s.Kill()
+	ada.until(`document.querySelector("#offline").checkVisibility()`)
+	s = start(t, flags...)
+	ada.sees("#result h2", "You win!")
+	ada.sees("#leaderboard li > *", fmt.Sprint("1. you,", prize))
+	if _, ended := replayed(t, s); ended.Before(ends.Truncate(time.Millisecond)) {
+		t.Errorf("the round was settled at %s, before its deadline %s", ended, ends)
+	}
+
+	// Count the records after another kill, when no redelivery is outstanding.
+	s.Kill()
+	g := gameIn(t, dir)
+	redeliver(t, g)
+	seen, err := g.resume(wait.Context(t), roundName(1), evtlog.ID{})
+	must(t, err)
+	if len(seen) != 4 || seen[3].Event != "settled" {
+		t.Errorf("the round contains %v, want its opening, two guesses and one settlement", seen)
+	}
+	wantLeaderboard(t, g, standing{"ada", prize})
 }
 
 func TestPageUpdatesFromEitherAnnouncementsOrLog(t *testing.T) {
@@ -151,7 +181,7 @@ func TestPageUpdatesFromEitherAnnouncementsOrLog(t *testing.T) {
 	s := start(t, "-data", directoryWithARound(t))
 	call[verdict](t, s, guess("ada", far))
 	call[verdict](t, s, guess("bob", near))
-	wait.For(t, "ada has her message", func() bool { return call[message](t, s, "GET /inboxes/ada").By == "bob" })
+	wait.For(t, "ada has her message", func() bool { return call[player](t, s, "GET /players/ada").Beaten.By == "bob" })
 
 	// ada has missed all announcements so far.
 	ada := enter(t, b, s.URL, "ada", phone)
@@ -189,5 +219,6 @@ func TestLongThePageIsAccessible(t *testing.T) {
 	call[verdict](t, s, guess("bob", miss))
 	ada.guess(secret)
 	ada.sees("#result h2", "You cracked it!")
+	ada.sees("#coins", "You have 600 coins")
 	check("the replay")
 }

@@ -29,13 +29,6 @@ func (g *game) latestRound(ctx context.Context) (int, error) {
 	return 1, nil
 }
 
-// verdict scores a code that [game.guess] has accepted. The result depends only on the round's
-// secret, so a retried request receives the same reply.
-func (g *game) verdict(ctx context.Context, name, code string) (verdict, error) {
-	r, _, err := g.rounds.State(ctx, name)
-	return scoreGuess(r.secret, code), err
-}
-
 // resume lets a browser catch up. It returns the round's events after the given ID, as
 // announcements.
 func (g *game) resume(ctx context.Context, name string, after evtlog.ID) ([]evtlog.Announcement, error) {

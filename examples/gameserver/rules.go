@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"strconv"
+	"time"
 
 	"github.com/evtlog/evtlog"
 )
@@ -21,7 +22,8 @@ type event interface {
 var events = evtlog.Types[event]{"opened": opened{}, "scored": scored{}, "settled": settled{}}
 
 type opened struct {
-	Secret string `json:"secret"`
+	Secret string    `json:"secret"`
+	Ends   time.Time `json:"ends"`
 }
 
 type scored struct {
@@ -39,6 +41,7 @@ type settled struct {
 // round is the state of a round. The zero value is a round that has not begun.
 type round struct {
 	secret string
+	ends   time.Time
 	leader string
 	best   int
 	over   bool
@@ -49,7 +52,7 @@ type round struct {
 func (r *round) apply(e event) {
 	switch e := e.(type) {
 	case opened:
-		r.secret = e.Secret
+		r.secret, r.ends = e.Secret, e.Ends
 	case scored:
 		if e.Score > r.best {
 			r.leader, r.best = e.Player, e.Score
@@ -59,17 +62,17 @@ func (r *round) apply(e event) {
 	}
 }
 
-// open, guess and timeOut are a round's commands. Each checks the rules against the current state,
-// and returns the events to append.
+// open and guess are a round's commands. Each checks the rules against the current state, and
+// returns the events to append.
 
-func (r round) open() ([]event, error) {
+func (r round) open(ends time.Time) ([]event, error) {
 	switch {
 	case r.over:
 		return nil, errOver
 	case r.secret != "":
 		return nil, nil
 	}
-	return []event{opened{Secret: randomCode()}}, nil
+	return []event{opened{Secret: randomCode(), Ends: ends}}, nil
 }
 
 func (r round) guess(player, code string) ([]event, error) {
@@ -89,38 +92,23 @@ func (r round) guess(player, code string) ([]event, error) {
 	return []event{guess}, nil
 }
 
-func (r round) timeOut() ([]event, error) {
-	if r.over || r.secret == "" {
-		return nil, nil
+// deadline returns the time at which evtlog calls timeOut. The zero time means never.
+func (r round) deadline() time.Time {
+	if r.over {
+		return time.Time{}
 	}
-	return []event{settled{Winner: r.leader, Score: r.best}}, nil
+	return r.ends
 }
 
-// message tells a player that another player has taken the lead. An inbox keeps only its newest
-// message, so message is both the event type and the state type of the inbox entity.
-type message struct {
-	ID    evtlog.ID `json:"id"` // the ID of the guess that took the lead
-	To    string    `json:"to"`
-	Round string    `json:"round"`
-	By    string    `json:"by"`
-	Score int       `json:"score"`
-}
-
-func (m *message) replace(newer message) { *m = newer }
-
-// ifNewer is the command that puts m into an inbox. A consumer group can deliver a guess twice, so
-// ifNewer compares IDs to ignore duplicates.
-func (m message) ifNewer(inbox message) ([]message, error) {
-	if !inbox.ID.Less(m.ID) {
-		return nil, nil
-	}
-	return []message{m}, nil
+func (r round) timeOut(time.Time) []event {
+	return []event{settled{Winner: r.leader, Score: r.best}}
 }
 
 // Announcements omit the guessed code, because a code and its score would help the other players.
 
-func (opened) public(round string) evtlog.Announcement {
-	return evtlog.Announcement{Event: "opened", Job: round}
+func (e opened) public(round string) evtlog.Announcement {
+	extra := []evtlog.Field{evtlog.F("ends", e.Ends.Format(time.RFC3339Nano))}
+	return evtlog.Announcement{Event: "opened", Job: round, Extra: extra}
 }
 
 func (e scored) public(round string) evtlog.Announcement {
@@ -130,9 +118,4 @@ func (e scored) public(round string) evtlog.Announcement {
 
 func (settled) public(round string) evtlog.Announcement {
 	return evtlog.Announcement{Event: "settled", Job: round}
-}
-
-func (m message) public(round string) evtlog.Announcement {
-	extra := []evtlog.Field{evtlog.F("to", m.To), evtlog.F("by", m.By), evtlog.F("score", strconv.Itoa(m.Score))}
-	return evtlog.Announcement{Event: "beaten", Job: round, Extra: extra}
 }

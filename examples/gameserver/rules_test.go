@@ -4,8 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
-
-	"github.com/evtlog/evtlog/evtid"
+	"time"
 )
 
 // The codes of the tests, from the worst to the best.
@@ -39,6 +38,7 @@ func TestCommandsOfARound(t *testing.T) {
 	guess := func(player, code string) func(round) ([]event, error) {
 		return func(r round) ([]event, error) { return r.guess(player, code) }
 	}
+	open := func(r round) ([]event, error) { return r.open(time.Now()) }
 	led, over := round{secret: secret, leader: "ada", best: 460}, round{secret: secret, over: true}
 	for name, c := range map[string]struct {
 		state   round
@@ -50,11 +50,8 @@ func TestCommandsOfARound(t *testing.T) {
 		"an equal guess does not":         {led, guess("bob", near), []event{scored{"bob", near, 460, ""}}, nil},
 		"the leader's own does not":       {led, guess("ada", nearer), []event{scored{"ada", nearer, 560, ""}}, nil},
 		"the secret settles":              {led, guess("bob", secret), []event{scored{"bob", secret, 600, "ada"}, settled{"bob", 600}}, nil},
-		"the leader wins on time":         {led, round.timeOut, []event{settled{"ada", 460}}, nil},
-		"a round opens once":              {led, round.open, nil, nil},
-		"a round is settled once":         {over, round.timeOut, nil, nil},
-		"an erased round is not settled":  {round{}, round.timeOut, nil, nil},
-		"a settled round stays closed":    {over, round.open, nil, errOver},
+		"a round opens once":              {led, open, nil, nil},
+		"a settled round stays closed":    {over, open, nil, errOver},
 		"a late guess":                    {over, guess("bob", secret), nil, errOver},
 		"an early guess":                  {round{}, guess("bob", secret), nil, errNoRound},
 	} {
@@ -64,14 +61,27 @@ func TestCommandsOfARound(t *testing.T) {
 	}
 }
 
-func TestAMessageIsSentOnce(t *testing.T) {
-	older, newer := message{ID: evtid.Max.Prev()}, message{ID: evtid.Max}
-	for _, c := range []struct {
-		inbox, sent message
-		want        int
-	}{{message{}, older, 1}, {older, newer, 1}, {newer, newer, 0}, {newer, older, 0}} {
-		if got, _ := c.sent.ifNewer(c.inbox); len(got) != c.want {
-			t.Errorf("%v into the inbox %v gives %v", c.sent, c.inbox, got)
+func TestOnlyAnOpenRoundHasADeadline(t *testing.T) {
+	var r round
+	ends := time.Now()
+	before := r.deadline()
+	r.apply(opened{secret, ends})
+	during := r.deadline()
+	r.apply(settled{})
+	if !before.IsZero() || !during.Equal(ends) || !r.deadline().IsZero() {
+		t.Errorf("the deadline is %s before the round, %s during it, and %s afterwards", before, during, r.deadline())
+	}
+}
+
+func TestAPlayerKeepsTheNewestMessage(t *testing.T) {
+	newest := beaten{Round: roundName(10), Score: 460}
+	for _, older := range []beaten{{Round: roundName(9), Score: 560}, {Round: roundName(10), Score: 240}} {
+		var p player
+		for _, message := range []beaten{older, newest, older} {
+			p.apply(message)
+		}
+		if p.Beaten != newest {
+			t.Errorf("the player sees %v, want %v", p.Beaten, newest)
 		}
 	}
 }

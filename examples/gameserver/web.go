@@ -28,8 +28,7 @@ var (
 // site serves the game over HTTP. It does not mount httplog or the console, because they would
 // expose the records that contain each round's secret.
 type site struct {
-	game   *game
-	length time.Duration // the duration of a round
+	game *game
 }
 
 func (s site) routes() http.Handler {
@@ -41,7 +40,8 @@ func (s site) routes() http.Handler {
 	mux.Handle("POST /rounds/{round}/guesses", reply(s.guess)) // ?player&code
 	mux.Handle("GET /rounds/{round}", reply(s.resume))         // ?after
 	mux.Handle("GET /rounds/{round}/replay", reply(s.replay))  // ?from&to
-	mux.Handle("GET /inboxes/{player}", reply(s.inbox))
+	mux.Handle("GET /players/{player}", reply(s.player))
+	mux.Handle("GET /leaderboard", reply(s.leaderboard))
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
@@ -99,10 +99,7 @@ func (s site) guess(ctx context.Context, r *http.Request) (any, error) {
 	if !validPlayer(player) || !validCode(code) {
 		return nil, errBadGuess
 	}
-	if err := s.game.guess(ctx, name, player, code); err != nil {
-		return nil, err
-	}
-	return s.game.verdict(ctx, name, code)
+	return s.game.guess(ctx, name, player, code)
 }
 
 func (s site) resume(ctx context.Context, r *http.Request) (any, error) {
@@ -118,7 +115,7 @@ func (s site) resume(ctx context.Context, r *http.Request) (any, error) {
 	for _, a := range announcements {
 		missed = append(missed, flatten(a))
 	}
-	return map[string]any{"missed": missed, "now": time.Now(), "seconds": s.length.Seconds()}, nil
+	return map[string]any{"missed": missed, "now": s.game.rt.Now()}, nil
 }
 
 func (s site) replay(ctx context.Context, r *http.Request) (any, error) {
@@ -131,9 +128,13 @@ func (s site) replay(ctx context.Context, r *http.Request) (any, error) {
 	return s.game.replay(ctx, r.PathValue("round"), window)
 }
 
-func (s site) inbox(ctx context.Context, r *http.Request) (any, error) {
-	newest, _, err := s.game.inboxes.State(ctx, r.PathValue("player"))
-	return newest, err
+func (s site) player(ctx context.Context, r *http.Request) (any, error) {
+	state, _, err := s.game.players.State(ctx, r.PathValue("player"))
+	return state, err
+}
+
+func (s site) leaderboard(ctx context.Context, _ *http.Request) (any, error) {
+	return s.game.leaderboard(ctx)
 }
 
 // reply sends the result of handle as JSON, or its error as text.

@@ -2,6 +2,7 @@
 // missed.
 import { $, h, put, names, full, me, called, show, minutes, plural } from "./shared.js";
 import { ask, listen } from "./server.js";
+import { refreshLeaderboard } from "./leaderboard.js";
 import { replay } from "./replay.js";
 
 const alphabet = Object.keys(names), keyboard = "qwertyasdfgh";
@@ -33,21 +34,22 @@ function react(a) {
   drawRace();
 }
 
-// resume catches up by fetching the player's inbox and the round's records after round.last.
+// resume catches up by fetching the player's state and the round's records after round.last. After
+// the round, only the leaderboard can still change.
 async function resume() {
   const mine = round;
-  if (!mine || mine.settled) return;
-  const [log, message] = await Promise.all([ask("GET", `rounds/${mine.name}`, { after: mine.last }), ask("GET", `inboxes/${me}`)]);
+  if (!mine) return;
+  if (mine.settled) return refreshLeaderboard();
+  const [log, player] = await Promise.all([ask("GET", `rounds/${mine.name}`, { after: mine.last }), ask("GET", `players/${me}`)]);
   if (mine !== round || round.settled) return;
   if (!log) return join(); // the server no longer knows this round
-  react({ event: "beaten", ...message });
+  react({ event: "beaten", ...player?.beaten });
   for (const a of log.missed) {
     react(a);
     round.last = a.id;
-    if (a.event === "opened") round.opened = a.at;
+    if (a.event === "opened") { round.opened = a.at; round.length = Date.parse(a.ends) - Date.parse(a.at); }
     if (a.event === "settled") round.settled = a.at;
   }
-  round.length = log.seconds * 1000;
   round.ends = Date.now() + Date.parse(round.opened) + round.length - Date.parse(log.now);
   drawClock();
   if (round.settled) finish();
@@ -133,6 +135,7 @@ async function finish() {
   $("#result h2").focus();
   if (won && !calm.matches) confetti(secret);
   replay(steps);
+  refreshLeaderboard();
 }
 
 function confetti(secret) {
