@@ -40,6 +40,7 @@ type Seated struct{ Seat int }
 var (
 	stream *runtime.Stream
 	last evtlog.ID
+	events evtlog.Types[Seated]
 	requestID string
 	addresses []string
 	placed, paid []evtlog.Field

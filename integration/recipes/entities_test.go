@@ -6,15 +6,15 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// CartEvent is one of the three types below.
+// CartEvent is one of the two types below.
 type CartEvent any
 
 type ItemAdded struct {
@@ -25,12 +25,9 @@ type CheckedOut struct {
 	Customer string `json:"customer"`
 }
 
-type Abandoned struct{}
-
 var cartEvents = evtlog.Types[CartEvent]{
 	"item-added":  ItemAdded{},
 	"checked-out": CheckedOut{},
-	"abandoned":   Abandoned{},
 }
 
 // Cart is the state of one cart. The zero value is a cart without any events.
@@ -43,7 +40,7 @@ func (c *Cart) Apply(event CartEvent) {
 	switch e := event.(type) {
 	case ItemAdded:
 		c.Items = append(c.Items, e.Item)
-	case CheckedOut, Abandoned:
+	case CheckedOut:
 		c.Closed = true
 	}
 }
@@ -75,19 +72,6 @@ func checkOut(customer string) func(Cart) ([]CartEvent, error) {
 	}
 }
 
-// abandonCarts returns a handler that closes a record's cart if the cart is still open.
-func abandonCarts(carts *entity.Entities[Cart, CartEvent]) evtlog.Handler {
-	return func(ctx context.Context, d evtlog.Delivery) error {
-		_, err := carts.Do(ctx, d.Key(), func(c Cart) ([]CartEvent, error) {
-			if !c.Open() {
-				return nil, nil
-			}
-			return []CartEvent{Abandoned{}}, nil
-		})
-		return err
-	}
-}
-
 func Example_entitiesCart() {
 	dir := must(os.MkdirTemp("", "carts"))
 	defer os.RemoveAll(dir)
@@ -112,7 +96,7 @@ func Example_entitiesCart() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Printf("appended %+v\n", result.Events)
+	fmt.Printf("appended %+v, items: %d\n", result.Events, len(result.State().Items))
 
 	_, err = carts.Do(ctx, "cart-2", checkOut("bob"))
 	fmt.Println("cannot check out cart-2:", err)
@@ -146,16 +130,25 @@ func Example_entitiesCart() {
 	if err := rt.Drain(ctx); err != nil { // waits until the consumer has caught up
 		log.Fatal(err)
 	}
-
-	afterADay := runtime.ConsumerConfig{Delay: 24 * time.Hour}
-	if _, err := stream.Group("abandon").Consume(ctx, abandonCarts(carts), afterADay); err != nil {
-		log.Fatal(err)
-	}
 	// Output:
-	// appended [{Item:tea}]
+	// appended [{Item:tea}], items: 1
 	// cannot check out cart-2: the cart is not open
 	// appended [{Item:honey}], duplicate: false
 	// appended [], duplicate: true
 	// {Items:[tea honey] Closed:false}
 	// mailing the receipt for cart-1 to ada
+}
+
+// withRuntime runs an example in a temporary data directory. It prints any error, so that the
+// example fails.
+func withRuntime(example func(context.Context, *runtime.Runtime) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
+	defer cancel()
+	dir := must(os.MkdirTemp("", "recipes"))
+	defer os.RemoveAll(dir)
+	rt := must(embedded.Start(ctx, dir, runtime.Config{}))
+	err := example(ctx, rt)
+	if err := errors.Join(err, rt.Stop(ctx)); err != nil {
+		fmt.Println(err)
+	}
 }

@@ -93,24 +93,6 @@ func TestFailingReceiptIsDeadLettered(t *testing.T) {
 	}
 }
 
-func TestCartIsAbandonedAfterADay(t *testing.T) {
-	rt := evtlogtest.Start(t, runtime.Config{})
-	stream := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/carts"})
-	carts := evtlogtest.Entities(t, stream, cartConfig)
-	afterADay := runtime.ConsumerConfig{Delay: 24 * time.Hour}
-	evtlogtest.Consume(t, stream.Group("abandon"), abandonCarts(carts), afterADay)
-
-	if _, err := carts.Do(t.Context(), "cart-1", addItem("tea")); err != nil {
-		t.Fatal(err)
-	}
-	evtlogtest.Age(t, rt, 25*time.Hour)
-	evtlogtest.Drain(t, rt)
-
-	if records := evtlogtest.Records(t, stream); records[len(records)-1].Type() != "abandoned" {
-		t.Errorf("the cart was not abandoned: %v", records)
-	}
-}
-
 func TestCartSurvivesARestart(t *testing.T) {
 	dir := t.TempDir()
 	run := func(item string) Cart {
