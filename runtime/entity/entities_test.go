@@ -402,7 +402,6 @@ func startError[S any](stream *runtime.Stream, cfg entity.Config[S, int]) error 
 func TestBadInputIsRejected(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
-	second := func(_ any, err error) error { return err }
 	readOnly := evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: "bank/other", ReadOnly: true})
 	_, noRequest := p.DoOnce(t.Context(), "ada", "", deposit(1))
 	type hidden struct{ Inner [1]struct{ secret int } }

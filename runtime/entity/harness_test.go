@@ -27,6 +27,9 @@ func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == "deposit" {
 		depositUntilKilled(os.Args[2])
 	}
+	if len(os.Args) == 3 && os.Args[1] == "credit" {
+		creditAndCrash(os.Args[2])
+	}
 	goleak.VerifyTestMain(m)
 }
 
@@ -93,6 +96,9 @@ func wantError(t testing.TB, err, want error) {
 		t.Fatalf("the error is %v, want %v", err, want)
 	}
 }
+
+// second returns the error of a call that has two results.
+func second(_ any, err error) error { return err }
 
 func isUncertain(err error) bool { return errors.As(err, new(*evtlog.UncertainError)) }
 
