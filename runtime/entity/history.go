@@ -188,7 +188,7 @@ func (h *history[S, E]) replayOrRebuild(ctx context.Context) error {
 }
 
 func (h *history[S, E]) replay(ctx context.Context) error {
-	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero(), ownsState: h.count == 0}
+	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero()}
 	after := h.last.Prev()
 	if h.last.IsZero() {
 		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
