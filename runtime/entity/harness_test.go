@@ -30,6 +30,9 @@ func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == "credit" {
 		creditAndCrash(os.Args[2])
 	}
+	if len(os.Args) == 3 && os.Args[1] == "bell" {
+		setBellAndHang(os.Args[2])
+	}
 	goleak.VerifyTestMain(m)
 }
 
