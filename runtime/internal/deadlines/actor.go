@@ -249,7 +249,7 @@ func (w *worker) start(id evtlog.ID) {
 }
 
 func (w *worker) finish(u *wakeUp) {
-	w.slots.remove(u)
+	w.slots.remove(u, time.Now())
 	// A single gap proves nothing, because Redis may have lost records in the middle of the entity's read.
 	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
 	switch {

@@ -101,6 +101,20 @@ func TestSlowWakeUpsMakeRoomUpToTheLimit(t *testing.T) {
 	}
 }
 
+func TestOverloadDoesNotRaiseConcurrency(t *testing.T) {
+	s, now := slots{limit: 5000}, time.Now()
+	for range 10_000 { // the process completes 100 wake-ups per second
+		for s.hasRoom(now) {
+			s.add(&wakeUp{began: now})
+		}
+		now = now.Add(10 * time.Millisecond)
+		s.remove(s.running[0], now)
+	}
+	if len(s.running) > maxRecent {
+		t.Errorf("%d wake-ups are running, and each takes %s", len(s.running), s.latency)
+	}
+}
+
 func indexOf(timers int) *index {
 	x := newIndex()
 	x.through = id(timers + 1)

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 const (
 	// wakeTimeout limits one wake-up. An entity resumes an interrupted rebuild at the next attempt.
-	wakeTimeout = 10 * time.Second
-	// maxRecent limits the running wake-ups that began less than slowAfter ago. Older ones do not
-	// count, so that hanging entities do not hold up the others.
+	wakeTimeout = 30 * time.Second
+	// maxRecent limits the running wake-ups that are not presumed to hang, which takes at least
+	// slowAfter. Hanging wake-ups do not count, so that they do not hold up the others.
 	maxRecent = 256
 	slowAfter = 250 * time.Millisecond
 )
@@ -36,6 +37,8 @@ type wakeUp struct {
 type slots struct {
 	limit   int
 	running []*wakeUp // oldest first
+	// latency is the duration of the latest successful wake-up.
+	latency time.Duration
 }
 
 func (s *slots) hasRoom(now time.Time) bool {
@@ -43,12 +46,23 @@ func (s *slots) hasRoom(now time.Time) bool {
 	if n >= s.limit {
 		return false
 	}
-	return n < maxRecent || now.Sub(s.running[n-maxRecent].began) >= slowAfter
+	return n < maxRecent || now.Sub(s.running[n-maxRecent].began) >= s.patience()
+}
+
+// patience returns the age at which a wake-up is presumed to hang. In an overloaded process all
+// wake-ups are slow, and starting more would only make them time out. The patience therefore grows
+// with the latency, and doubles with each further maxRecent wake-ups.
+func (s *slots) patience() time.Duration {
+	doubled := supervise.Backoff{Min: slowAfter, Max: wakeTimeout}.Delay(len(s.running)/maxRecent-1, 1)
+	return max(doubled, 4*s.latency)
 }
 
 func (s *slots) add(u *wakeUp) { s.running = append(s.running, u) }
 
-func (s *slots) remove(u *wakeUp) {
+func (s *slots) remove(u *wakeUp, now time.Time) {
+	if u.err == nil {
+		s.latency = now.Sub(u.began)
+	}
 	i := slices.Index(s.running, u)
 	s.running = slices.Delete(s.running, i, i+1)
 }
