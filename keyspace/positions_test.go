@@ -25,3 +25,14 @@ func TestOnlyAnArchiveAcceptsAPositionsStream(t *testing.T) {
 		}
 	}
 }
+
+func TestADeadlinesStreamIsInternal(t *testing.T) {
+	name := keyspace.StreamName("shop/orders")
+	deadlines := name.Deadlines()
+	if !deadlines.IsInternal() || deadlines.Owner() != name || deadlines.Check() == nil {
+		t.Errorf("%q is not an internal stream of %q", deadlines, name)
+	}
+	if err := deadlines.CheckInArchive(); err != nil {
+		t.Error(err)
+	}
+}

@@ -412,7 +412,7 @@ func TestEraseStopsARepeatingDeadline(t *testing.T) {
 			b := connectBells(t, srv, cfg)
 			stream := b.stream
 			if eraser == "other process" {
-				stream = startRuntime(t, srv.URL(), cfg).Stream(streamName)
+				stream = startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: cfg.Archive, ReadOnly: true}).Stream(streamName)
 			}
 			b.set("ada", bell{At: b.rt.Now(), Every: time.Millisecond})
 			b.waitForRing("ada")
