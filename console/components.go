@@ -28,6 +28,30 @@ type actor struct {
 	Queue    int     `json:"queue"`
 	Error    string  `json:"error,omitempty"`
 	Children []actor `json:"children,omitempty"`
+	// Entities is set for a stream whose entities run in this process.
+	Entities *entityCounts `json:"entities,omitempty"`
+}
+
+// entityCounts is the JSON form of [runtime.EntityStats].
+type entityCounts struct {
+	Active    int `json:"active"`
+	Blocked   int `json:"blocked"`
+	Deadlines int `json:"deadlines"`
+	Overdue   int `json:"overdue"`
+}
+
+// entityCounts returns nil unless path is the path of a stream with entities.
+func (s source) entityCounts(path string) *entityCounts {
+	name, isStream := strings.CutPrefix(path, "stream/")
+	stream := s.Stream(evtlog.StreamName(name))
+	if !isStream || stream == nil {
+		return nil
+	}
+	stats, ok := stream.Admin().Entities()
+	if !ok {
+		return nil
+	}
+	return &entityCounts{Active: stats.Active, Blocked: stats.Blocked, Deadlines: stats.Deadlines, Overdue: stats.Overdue}
 }
 
 func (a *actor) severity() int {
@@ -36,7 +60,11 @@ func (a *actor) severity() int {
 
 // serveComponents serves GET components[?find=feed].
 func (c *console) serveComponents(w http.ResponseWriter, r *http.Request) {
-	replyJSON(w, treeOf(c.source.Health().Components, r.URL.Query().Get("find"), c.source.isOpen))
+	tree := treeOf(c.source.Health().Components, r.URL.Query().Get("find"), c.source.isOpen)
+	for _, p := range tree.Parents {
+		p.Entities = c.source.entityCounts(p.Name)
+	}
+	replyJSON(w, tree)
 }
 
 func treeOf(components []runtime.Component, find string, isOpen func(evtlog.StreamName) bool) actorTree {

@@ -106,6 +106,20 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has new dead letters from {{ $labels.stream }}"
           description: "Run evtlog dead list to see the errors. Fix the cause, and then run evtlog dead retry."
+      - alert: EvtlogEntitiesBlocked
+        expr: max by (stream) (evtlog_entities_blocked) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Entities of {{ $labels.stream }} are blocked"
+          description: "A command does not return, so its key rejects all calls. Find the key in the log, fix the command, and restart the process."
+      - alert: EvtlogDeadlinesOverdue
+        expr: max by (stream) (evtlog_entity_deadlines_overdue) > 0
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Deadlines of {{ $labels.stream }} are overdue"
+          description: "Entities are failing or cannot be woken fast enough. Check the log or the Components page of the console."
       - alert: EvtlogNotArchived
         expr: evtlog_archive_watermark_age_seconds > 300
         for: 5m

@@ -92,3 +92,29 @@ tests:
             exp_annotations:
               summary: "50% of the HTTP requests to a are failing"
               description: "The server is responding with 5xx status codes. Check its log for the cause."
+  - interval: 1m
+    input_series:
+      - series: evtlog_entities_blocked{instance="a",stream="cm/rounds"}
+        values: 0 1 0 1+0x5
+    alert_rule_test:
+      - {eval_time: 4m, alertname: EvtlogEntitiesBlocked}
+      - eval_time: 6m
+        alertname: EvtlogEntitiesBlocked
+        exp_alerts:
+          - exp_labels: {severity: ticket, stream: cm/rounds}
+            exp_annotations:
+              summary: "Entities of cm/rounds are blocked"
+              description: "A command does not return, so its key rejects all calls. Find the key in the log, fix the command, and restart the process."
+  - interval: 1m
+    input_series:
+      - series: evtlog_entity_deadlines_overdue{instance="a",stream="cm/rounds"}
+        values: 0 1 0 1+0x5
+    alert_rule_test:
+      - {eval_time: 4m, alertname: EvtlogDeadlinesOverdue}
+      - eval_time: 6m
+        alertname: EvtlogDeadlinesOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, stream: cm/rounds}
+            exp_annotations:
+              summary: "Deadlines of cm/rounds are overdue"
+              description: "Entities are failing or cannot be woken fast enough. Check the log or the Components page of the console."

@@ -163,6 +163,9 @@ func (c *runtimeCollector) collectEntities(s *samples) {
 		}
 		stream := s.streamLabel(log.Name())
 		s.add(entitiesActive, float64(stats.Active), stream)
+		s.add(entitiesBlocked, float64(stats.Blocked), stream)
+		s.add(deadlinesPending, float64(stats.Deadlines), stream)
+		s.add(deadlinesOverdue, float64(stats.Overdue), stream)
 		s.add(entityCallsWaiting, float64(stats.Waiting), stream)
 		s.add(entityCalls, float64(stats.Accepted), stream, "accepted")
 		s.add(entityCalls, float64(stats.Overloaded), stream, "overloaded")

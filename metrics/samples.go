@@ -61,6 +61,9 @@ var (
 	groupNotDue     = runtimeMetrics.define(gauge, "group_not_due", "Number of records whose delay has not elapsed yet. Reported only for delayed groups, and may be a lower bound.", "stream", "group")
 
 	entitiesActive     = runtimeMetrics.define(gauge, "entities_active", "Number of entities loaded in this process.", "stream")
+	entitiesBlocked    = runtimeMetrics.define(gauge, "entities_blocked", "Number of keys whose command has been running for more than five seconds.", "stream")
+	deadlinesPending   = runtimeMetrics.define(gauge, "entity_deadlines_pending", "Approximate number of pending deadlines. Use the maximum across processes.", "stream")
+	deadlinesOverdue   = runtimeMetrics.define(gauge, "entity_deadlines_overdue", "Number of deadlines that are at least five seconds late, or whose entity keeps failing.", "stream")
 	entityCallsWaiting = runtimeMetrics.define(gauge, "entity_calls_waiting", "Number of entity calls that are queued or running.", "stream")
 	entityCalls        = runtimeMetrics.define(counter, "entity_calls_total", "Number of entity calls. The result is accepted, or overloaded if the call was rejected with ErrOverloaded.", "stream", "result")
 

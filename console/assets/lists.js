@@ -103,6 +103,13 @@ export function archiveScreen() {
 
 const LEVELS = { failed: "bad", stopped: "bad", degraded: "warn", recovering: "warn", starting: "unknown", ready: "ok" };
 
+// entityNotes describes the entities of a stream, if it has any.
+function entityNotes(e) {
+  if (!e) return [];
+  return [`${num(e.active)} active ${e.active === 1 ? "entity" : "entities"}`, e.blocked && plural(e.blocked, "blocked key"),
+    e.deadlines && plural(e.deadlines, "pending deadline"), e.overdue && `${num(e.overdue)} overdue`];
+}
+
 // componentsScreen shows the tree of actors. In a large tree, only unhealthy parents start
 // expanded.
 export function componentsScreen() {
@@ -113,7 +120,7 @@ export function componentsScreen() {
     const old = new Map([...tree.children].map(el => [el.key, el]));
     const now = parents.map(p => {
       const el = old.get(p.name) ?? Object.assign(h("details", { open: found <= 5 || p.state !== "ready" }), { key: p.name });
-      renew(el, [h("summary", {}, line(p, p.state, plural(p.children.length, "actor"))), h("ul", {}, p.children.map(a => h("li", {}, line(a, `${a.state}, ${span(Date.now() - a.since)}`))))]);
+      renew(el, [h("summary", {}, line(p, p.state, plural(p.children.length, "actor"), ...entityNotes(p.entities))), h("ul", {}, p.children.map(a => h("li", {}, line(a, `${a.state}, ${span(Date.now() - a.since)}`))))]);
       return el;
     });
     if (now.length !== old.size || now.some((el, i) => el !== tree.children[i])) tree.replaceChildren(...now);
