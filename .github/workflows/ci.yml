@@ -85,6 +85,7 @@ jobs:
           first=$((GITHUB_RUN_NUMBER * 20))
           echo "Seeds $first to $((first + 19))" | tee -a "$GITHUB_STEP_SUMMARY"
           go run ./integration/chaos --for 2m --seed "$first" --seeds 20
+          go run ./integration/chaos --transfers --for 1m --seed "$first" --seeds 20
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

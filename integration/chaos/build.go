@@ -28,23 +28,36 @@ type programs struct {
 	machine setup
 }
 
-// build builds the programs in dir. The workers run this program, unless they need edits to the source of evtlog.
-func build(ctx context.Context, dir string, onDirectory, withBugs bool) (p programs, err error) {
+// moduleRoot returns the directory that contains the source of evtlog.
+func moduleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
-		return p, fmt.Errorf("find the source of evtlog: %w; run the chaos test in its repository", err)
+		return "", fmt.Errorf("find the source of evtlog: %w; run the chaos test in its repository", err)
 	}
-	root := strings.TrimSpace(string(out))
+	return strings.TrimSpace(string(out)), nil
+}
+
+// build builds the programs in dir. The workers run this program, unless they need edits to the source of evtlog.
+func (o options) build(ctx context.Context, dir string, withBugs bool) (p programs, err error) {
+	if o.transfers {
+		return buildForTransfers(ctx, dir, withBugs)
+	}
+	root, err := moduleRoot(ctx)
+	if err != nil {
+		return p, err
+	}
 	if unmount, err := mount(dir); err == nil {
 		unmount()
 		p.machine.mounts = true
 	}
-	if !onDirectory {
+	edits := directoryEdits
+	if !o.inProcess {
+		edits = nil
 		if err := p.buildForServers(ctx, root, dir); err != nil {
 			return p, err
 		}
 	}
-	sources, err := workerSources(root, onDirectory, withBugs)
+	sources, err := workerSources(root, edits, withBugs)
 	if err != nil {
 		return p, err
 	}
@@ -72,7 +85,7 @@ func hasRaceDetector() bool {
 }
 
 // workerSources returns the edited files from which the workers are built, by their paths.
-func workerSources(root string, onDirectory, withBugs bool) (sources map[string]string, err error) {
+func workerSources(root string, edits []sourceEdit, withBugs bool) (sources map[string]string, err error) {
 	sources = map[string]string{}
 	if withBugs {
 		sources, err = sourcesWithBugs(root)
@@ -80,10 +93,7 @@ func workerSources(root string, onDirectory, withBugs bool) (sources map[string]
 			return nil, err
 		}
 	}
-	if onDirectory {
-		err = applyEdits(sources, root, directoryEdits...)
-	}
-	return sources, err
+	return sources, applyEdits(sources, root, edits...)
 }
 
 // sourceEdit replaces the only occurrence of text in a file with code.

@@ -57,9 +57,11 @@ var directoryEdits = []sourceEdit{
 	}())`, lowMemoryEnv, lowMemoryBytes)},
 	// The worker receives the archive file, to inspect it and to attach a bucket with short upload intervals.
 	{"internal/admin/datadir/directory.go", "cfg.Archive = d.store", "cfg.Archive = d.store; ctx.Value((*archivefile.File)(nil)).(func(*archivefile.File))(d.file)"},
-	// Most accounts receive only a few dozen events, including all accounts that are erased.
-	{"runtime/entity/snapshot.go", "= 1000 // events", "= 10"},
+	frequentSnapshots,
 }
+
+// frequentSnapshots is needed because most accounts receive only a few dozen events, including all accounts that are erased.
+var frequentSnapshots = sourceEdit{"runtime/entity/snapshot.go", "= 1000 // events", "= 10"}
 
 // inProcessIsChosen reports whether EVTLOG_REDIS_SERVER selects the in-process Redis.
 func inProcessIsChosen() bool { return devredis.Binary() == "in-process" }

@@ -5,6 +5,7 @@
 //	go run ./integration/chaos --for 2m --seeds 20      a long run
 //	go run ./integration/chaos --for 2m --seed 7        one seed again
 //	go run ./integration/chaos --in-process             on a data directory with the in-process Redis
+//	go run ./integration/chaos --transfers              timed transfers between entities (internal/transfers)
 //	go run ./integration/chaos --seeded-bug ack-first   with a deliberate bug that the checker must find
 //
 // Start with runner.go, which runs one seed. faults.go lists the faults, rules.go lists the
@@ -39,6 +40,8 @@ type options struct {
 	allFaults   bool
 	// inProcess selects the directory plans.
 	inProcess bool
+	// transfers selects the scenario of package transfers, in which the seed selects the deployment.
+	transfers bool
 	// keep is a directory that gets the logs of each seed. Without it, only those with a violation stay.
 	keep            string
 	parallel        int
@@ -64,10 +67,12 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed")
 	flag.BoolVar(&o.allFaults, "all-faults", false, "deal every kind of fault among the seeds; each runs until it has caused its share")
 	flag.BoolVar(&o.inProcess, "in-process", inProcessIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=in-process makes it the default")
+	flag.BoolVar(&o.transfers, "transfers", false, "run timed transfers between entities; even seeds use archive nodes, and odd seeds a data directory")
 	flag.StringVar(&o.keep, "keep", "", "keep the logs and the history of each seed in this directory")
 	again := flag.String("check", "", "run nothing, and check the history in this directory of logs")
 	flag.IntVar(&o.parallel, "parallel", 2, "how many seeds at a time")
-	flag.StringVar(&o.bugs, "seeded-bug", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(bugNames(), ", "))
+	flag.StringVar(&o.bugs, "seeded-bug", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(o.bugNames(), ", ")+
+		"; with --transfers: "+strings.Join(options{transfers: true}.bugNames(), ", "))
 	flag.StringVar(&o.fault, "fault", "", "cause only the faults whose names contain one of these texts, separated by commas")
 	flag.StringVar(&o.output, "o", "text", "text, or json: one object at the end")
 	flag.Parse()
@@ -102,17 +107,17 @@ func (o options) run(ctx context.Context) (totals, error) {
 	sum := totals{Coverage: coverage{}, Broken: map[string]int{}, Kinds: map[string]int{}}
 	inSource := false
 	for name := range strings.SplitSeq(o.bugs, ",") {
-		if name != "" && !slices.Contains(bugNames(), name) {
-			return sum, fmt.Errorf("--seeded-bug %s is unknown; use one of %s", name, strings.Join(bugNames(), ", "))
+		if name != "" && !slices.Contains(o.bugNames(), name) {
+			return sum, fmt.Errorf("--seeded-bug %s is unknown; use one of %s", name, strings.Join(o.bugNames(), ", "))
 		}
-		inSource = inSource || sourceBugs[name].file != ""
+		inSource = inSource || sourceBugs[name].file != "" || transferBugs[name].file != ""
 	}
 	bin, err := os.MkdirTemp("", "evtlog-chaos-bin-")
 	if err != nil {
 		return sum, err
 	}
 	defer os.RemoveAll(bin)
-	built, err := build(ctx, bin, o.inProcess, inSource)
+	built, err := o.build(ctx, bin, inSource)
 	if err != nil {
 		return sum, err
 	}
@@ -131,7 +136,7 @@ func (o options) run(ctx context.Context) (totals, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			if seedErr != nil {
-				err = fmt.Errorf("seed %d: %w; logs in %s", seed, seedErr, dir)
+				err = errors.Join(err, fmt.Errorf("seed %d: %w; logs in %s", seed, seedErr, dir))
 				return
 			}
 			sum.add(v.totals)
@@ -150,15 +155,22 @@ func (o options) runSeed(ctx context.Context, seed uint64, built programs) (v ve
 	if err != nil {
 		return v, dir, err
 	}
-	s, err := newRunner(seed, dir, built, o)
-	if err != nil {
-		return v, dir, err
-	}
-	v, err = s.run(ctx, o.duration)
+	v, err = o.runScenario(ctx, seed, dir, built)
 	if o.keep == "" && v.Violations == 0 && (err == nil || ctx.Err() != nil) {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
 	return v, dir, err
+}
+
+func (o options) runScenario(ctx context.Context, seed uint64, dir string, built programs) (verdict, error) {
+	if o.transfers {
+		return o.runTransfers(ctx, seed, dir, built)
+	}
+	s, err := newRunner(seed, dir, built, o)
+	if err != nil {
+		return verdict{}, err
+	}
+	return s.run(ctx, o.duration)
 }
 
 // checkSavedHistory applies the rules to the history of an earlier run.
@@ -182,7 +194,11 @@ func (o options) report(seed uint64, v verdict, dir string) {
 		out = os.Stderr
 	}
 	fmt.Fprint(o.progress, "\r\x1b[K")
-	v.print(out, fmt.Sprintf("seed %d (%s)", seed, o.planOf(seed)))
+	if o.transfers {
+		v.printTransfers(out, seed)
+	} else {
+		v.print(out, fmt.Sprintf("seed %d (%s)", seed, o.planOf(seed)))
+	}
 	if len(v.violations) == 0 {
 		return
 	}
@@ -192,6 +208,9 @@ func (o options) report(seed uint64, v verdict, dir string) {
 	}
 	if o.inProcess {
 		again += " --in-process"
+	}
+	if o.transfers {
+		again += " --transfers"
 	}
 	if o.bugs != "" {
 		again += " --seeded-bug " + o.bugs

@@ -79,6 +79,22 @@ func TestLongChaos(t *testing.T) {
 	rejectsHollow(t, clean)
 }
 
+// TestLongTransfers injects each fault once: on a data directory with Commit, and on archive nodes without.
+func TestLongTransfers(t *testing.T) {
+	long.Test(t)
+	o := options{transfers: true, seed: 1, seeds: 2, parallel: 2, print: t.Output(), progress: io.Discard}
+	if inProcessIsChosen() {
+		o.seeds = 1
+	}
+	sum, err := o.run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sum.Violations > 0 || sum.Coverage["restores"] < int(o.seeds) || sum.Coverage["rewound"] == 0 {
+		t.Errorf("%+v", sum)
+	}
+}
+
 func TestEveryKindOfFaultIsDealtOnce(t *testing.T) {
 	t.Parallel()
 	var dealt, want []string
@@ -105,8 +121,10 @@ func TestEveryKindOfFaultIsDealtOnce(t *testing.T) {
 
 func TestSeededBugsFitTheSource(t *testing.T) {
 	t.Parallel()
-	if _, err := workerSources("../..", true, true); err != nil {
-		t.Error(err)
+	for _, edits := range [][]sourceEdit{directoryEdits, transferEdits} {
+		if _, err := workerSources("../..", edits, true); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

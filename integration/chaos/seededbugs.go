@@ -34,14 +34,12 @@ type sourceBug struct {
 	file, text, code string
 }
 
+// skipCall is the code of a bug that omits a call whose only result is an error.
+const skipCall = "func() error { if ON { return nil }; return TEXT }()"
+
 var sourceBugs = map[string]sourceBug{
 	// The atomic appends of a lost connection are not fenced.
-	"no-fence": {single, "actors/publisher/resolver.go", "s.w.conn.Fence(s.atomicConnToken)", `func() error {
-		if ON {
-			return nil
-		}
-		return TEXT
-	}()`},
+	"no-fence": {single, "actors/publisher/resolver.go", "s.w.conn.Fence(s.atomicConnToken)", skipCall},
 	// Atomic appends ignore the epoch, and so trust a Redis that has lost their idempotency keys.
 	"unchecked-append": {oneID, "internal/redis/redislog/scripts.go", "b.WriteString(line)", `if ON && names[len(names)-1] == "atomic" && strings.HasPrefix(line, "local has_epoch") {
 		line = "local has_epoch = phase == 'ready'\n"
@@ -186,7 +184,11 @@ func bugFirstUse(key any) bool {
 }
 `
 
-func bugNames() []string {
+// bugNames returns the seeded bugs of the selected scenario.
+func (o options) bugNames() []string {
+	if o.transfers {
+		return slices.Sorted(maps.Keys(transferBugs))
+	}
 	return slices.Concat(workerBugs, slices.Sorted(maps.Keys(sourceBugs)))
 }
 
@@ -195,11 +197,14 @@ func bugEnabled(name string) bool {
 	return slices.Contains(strings.Split(os.Getenv(bugsEnv), ","), name)
 }
 
-// sourcesWithBugs returns the files that differ with all sourceBugs, by their paths. root is the directory of the module.
+// sourcesWithBugs returns the files that differ with all sourceBugs and transferBugs, by their paths.
+// root is the directory of the module.
 func sourcesWithBugs(root string) (map[string]string, error) {
 	sources := map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(sourceBugs)) {
-		p := sourceBugs[name]
+	bugs := maps.Clone(sourceBugs)
+	maps.Copy(bugs, transferBugs)
+	for _, name := range slices.Sorted(maps.Keys(bugs)) {
+		p := bugs[name]
 		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("bugEnabled(%q)", name)).Replace(p.code)
 		if err := applyEdits(sources, root, sourceEdit{p.file, p.text, code}); err != nil {
 			return nil, fmt.Errorf("seeded bug %s: %w", name, err)

@@ -62,3 +62,39 @@ func TestSeededBugsAreFound(t *testing.T) {
 		t.Errorf("the chaos tests have %d bugs of %d; add the others", tried, len(sourceBugs))
 	}
 }
+
+// TestSeededBugsAreFoundByTransfers runs each bug alone, because a run ends at its first violation.
+func TestSeededBugsAreFoundByTransfers(t *testing.T) {
+	built, err := buildForTransfers(t.Context(), t.TempDir(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const onDirectory, onNodes = 1, 2 // the seed with nodes does not use Commit
+	runs := map[string]options{
+		"no-deduplication":   {seed: onDirectory, fault: "kill all"},
+		"no-scan":            {seed: onDirectory, fault: "seek"},
+		"no-snapshot-causes": {seed: onDirectory, fault: "kill all"},
+		"no-cause-wait":      {seed: onNodes, fault: "unarchived causes"},
+		"no-effect-wait":     {seed: onNodes, fault: "unarchived effects"},
+		"early-deadline":     {seed: onDirectory, fault: "kill all"},
+		"no-overdue":         {seed: onDirectory, fault: "kill all"},
+		"no-deadline-wait":   {seed: onNodes, fault: "unarchived causes"},
+		"empty-checkpoint":   {seed: onDirectory, fault: "restore"},
+		"no-cut":             {seed: onNodes, fault: "restore"},
+	}
+	for name, bug := range transferBugs {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := runs[name]
+			o.bugs, o.duration = name, 20*time.Second
+			v, err := o.runTransfers(t.Context(), o.seed, t.TempDir(), built)
+			if err != nil {
+				t.Fatal(err)
+			}
+			v.printTransfers(t.Output(), o.seed)
+			if v.Broken[bug.rule] == 0 {
+				t.Errorf("the rule %q is not broken", bug.rule)
+			}
+		})
+	}
+}
