@@ -95,6 +95,7 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 		e.history = &history[S, E]{Entities: e.Entities, key: key, version: emptyVersion[S]()}
 	}
 	h := e.history
+	defer func() { h.lookups = nil }()
 	fresh, err := h.prepare(t.ctx)
 	if err != nil {
 		return err

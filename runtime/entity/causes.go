@@ -52,6 +52,9 @@ type causeCache struct {
 
 // rememberCause adds the cause of the key's next record to the caches.
 func (v *version[S]) rememberCause(c cause) {
+	if _, wanted := v.lookups[c]; wanted {
+		v.lookups[c] = true
+	}
 	if v.causes == nil {
 		v.causes = map[string]*causeCache{}
 	}

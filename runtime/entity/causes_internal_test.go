@@ -1,12 +1,16 @@
 package entity
 
 import (
+	"context"
+	"iter"
 	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 func TestIDRangeIsBoundedAndExact(t *testing.T) {
@@ -32,4 +36,54 @@ func TestIDRangeIsBoundedAndExact(t *testing.T) {
 			}
 		}
 	})
+}
+
+// scannedLog returns all its records for every read, and counts the reads.
+type scannedLog struct {
+	entitylog.Log
+	records []evtlog.Record
+	scans   int
+}
+
+func (l *scannedLog) Read(context.Context, string, evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	l.scans++
+	return func(yield func(evtlog.Record, error) bool) {
+		for _, r := range l.records {
+			if !yield(r, nil) {
+				return
+			}
+		}
+	}
+}
+
+func TestConflictDoesNotRepeatScans(t *testing.T) {
+	t.Parallel()
+	log := &scannedLog{}
+	h := &history[int, int]{Entities: &Entities[int, int]{log: log}, version: emptyVersion[int]()}
+	store := func(c cause) {
+		record := evtlog.Record{ID: h.last.Next(), Fields: []evtlog.Field{evtlog.F(entitylog.SeqField, "1"), c.field()}}
+		log.records = append(log.records, record)
+		h.include(record)
+	}
+	// The causes of the two calls are missing, and are too far apart for one scan.
+	var calls []*call[int, int]
+	c := cause{source: "shop/orders credit"}
+	for range 2 {
+		c.id = c.id.Next()
+		calls = append(calls, &call[int, int]{cause: c})
+		for range scannedCauses + 1 {
+			c.id = c.id.Next()
+			store(c)
+		}
+	}
+	if err := h.markDuplicates(t.Context(), calls); err != nil {
+		t.Fatal(err)
+	}
+	store(calls[0].cause) // the conflicting record of another process
+	if err := h.markDuplicates(t.Context(), calls); err != nil {
+		t.Fatal(err)
+	}
+	if log.scans != 2 || !calls[0].duplicate || calls[1].duplicate {
+		t.Errorf("got %d scans and the duplicates %t, %t; want 2, true, false", log.scans, calls[0].duplicate, calls[1].duplicate)
+	}
 }

@@ -98,17 +98,38 @@ func (es *Entities[S, E]) waitArchived(ctx context.Context, r result[S, E]) erro
 
 // markDuplicates determines for each DoFor call whether the key's records contain its effect.
 func (h *history[S, E]) markDuplicates(ctx context.Context, calls []*call[S, E]) error {
+	var effects []*call[S, E]
 	for _, c := range calls {
-		if !c.isEffect() {
-			continue
+		if c.isEffect() {
+			effects = append(effects, c)
 		}
-		found, err := h.hasEffect(ctx, c.cause)
+	}
+	// In this order, one scan serves all the causes in its range.
+	slices.SortFunc(effects, func(a, b *call[S, E]) int { return a.cause.id.Compare(b.cause.id) })
+	for _, c := range effects {
+		found, err := h.lookUp(ctx, c.cause)
 		if err != nil {
 			return err
 		}
 		c.duplicate = found
 	}
 	return nil
+}
+
+// lookUp calls hasEffect once per turn for each cause.
+func (h *history[S, E]) lookUp(ctx context.Context, c cause) (bool, error) {
+	if found, known := h.lookups[c]; known {
+		return found, nil
+	}
+	found, err := h.hasEffect(ctx, c)
+	if err != nil {
+		return false, err
+	}
+	if h.lookups == nil {
+		h.lookups = map[cause]bool{}
+	}
+	h.lookups[c] = found
+	return found, nil
 }
 
 func (h *history[S, E]) hasEffect(ctx context.Context, c cause) (bool, error) {

@@ -32,6 +32,9 @@ type version[S any] struct {
 	removedThrough evtlog.ID
 	causes         map[string]*causeCache // by cause.source
 	marked         markedDeadline
+	// lookups says, for each cause that the current turn has looked up, whether the key contains its
+	// effect. A turn that scanned again after every conflict could lose to another process forever.
+	lookups map[cause]bool
 }
 
 // isNumbered reports whether a record has a sequence number, which means that an entity wrote it.
