@@ -79,10 +79,11 @@ func TestLongChaos(t *testing.T) {
 	rejectsHollow(t, clean)
 }
 
-// TestLongTransfers injects each fault once: on a data directory with Commit, and on archive nodes without.
+// TestLongTransfers runs on a data directory with Commit, and on archive nodes without. To save time, it
+// leaves some faults to the nightly run. Every run ends with a seek.
 func TestLongTransfers(t *testing.T) {
 	long.Test(t)
-	o := options{transfers: true, seed: 1, seeds: 2, parallel: 2, print: t.Output(), progress: io.Discard}
+	o := options{transfers: true, seed: 1, seeds: 2, parallel: 2, fault: "kill all,restore,unarchived", print: t.Output(), progress: io.Discard}
 	if inProcessIsChosen() {
 		o.seeds = 1
 	}

@@ -82,6 +82,9 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	defer abort(nil)
 	r := &runner{deployment: &deployment{cfg: cfg, abort: abort}, random: rand.New(rand.NewPCG(cfg.Seed, 0)), log: slog.New(slog.NewTextHandler(log, nil))}
 	err = r.run(ctx)
+	if err != nil {
+		_ = r.tellWorkers(ctx, logStacks) // a worker may be down
+	}
 	r.stop()
 	r.result.Transfers = len(r.ledger.Transfers)
 	if ctx.Err() != nil {

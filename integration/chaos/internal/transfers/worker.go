@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -137,6 +138,7 @@ const (
 	stallCauses  request = "/stall-causes"
 	stallEffects request = "/stall-effects"
 	endStall     request = "/end-stall"
+	logStacks    request = "/log-stacks"
 	stopOrdering request = "/stop-ordering"
 )
 
@@ -167,6 +169,8 @@ func (w *worker) perform(ctx context.Context, r request) (any, error) {
 		w.nodes.stall(branches...)
 	case endStall:
 		w.nodes.resume()
+	case logStacks:
+		return nil, pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
 	case stopOrdering:
 		return nil, w.stopOrdering(ctx, stream)
 	}
