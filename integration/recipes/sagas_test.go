@@ -68,6 +68,9 @@ func openAccount(cents int) func(Account) ([]AccountEvent, error) {
 
 func send(to string, cents int) func(Account) ([]AccountEvent, error) {
 	return func(a Account) ([]AccountEvent, error) {
+		if err := evtlog.CheckKey(to); err != nil {
+			return nil, err
+		}
 		if cents <= 0 || cents > a.Cents {
 			return nil, errors.New("the amount must be positive, and at most the balance")
 		}
