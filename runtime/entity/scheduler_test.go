@@ -247,6 +247,31 @@ func TestSchedulerFollowsPlainAppends(t *testing.T) {
 	}
 }
 
+func TestSchedulerFindsKeysThatWereWrittenBeforeDeadlineWasSet(t *testing.T) {
+	t.Parallel()
+	for name, stream := range map[string]runtime.StreamConfig{"no archive": {}, "archive": {Archive: evtlogtest.NewArchive()}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := startClockedRedis(t)
+			rt := startRuntime(t, srv.URL(), stream)
+			old := evtlogtest.Entities(t, rt.Stream(streamName), bellConfig{Apply: withBells(bellConfig{}).Apply})
+			for key, at := range map[string]time.Time{"overdue": longAgo, "pending": rt.Now().Add(time.Hour), "none": {}} {
+				check(t, second(old.Do(t.Context(), key, setBell(bell{At: at}))))
+			}
+			upgraded := connectBells(t, srv, stream)
+			upgraded.wantRings("overdue", 1)
+			upgraded.wantRings("pending", 0)
+			check(t, upgraded.rt.Stop(wait.Context(t)))
+
+			restarted := connectBells(t, srv, stream)
+			restarted.passTwoHours()
+			restarted.wantRings("overdue", 1)
+			restarted.wantRings("pending", 1)
+			restarted.wantRings("none", 0)
+		})
+	}
+}
+
 func TestSchedulerOfAnotherProcessTakesOver(t *testing.T) {
 	t.Parallel()
 	srv, stream := startClockedRedis(t), commitTo(evtlogtest.NewArchive())

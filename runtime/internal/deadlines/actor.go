@@ -159,6 +159,12 @@ func (w *worker) catchUp(ctx context.Context) error {
 	if end == w.index.through {
 		return nil
 	}
+	if w.index.through.IsZero() {
+		w.index.unmarkedThrough, err = w.end(ctx)
+		if err != nil {
+			return err
+		}
+	}
 	now, plain := w.cfg.Now(), map[string]evtlog.ID{}
 	for r, err := range w.read(ctx, w.index.through, end) {
 		if err != nil {
@@ -172,11 +178,18 @@ func (w *worker) catchUp(ctx context.Context) error {
 
 // durableEnd returns the ID up to which records may be indexed.
 func (w *worker) durableEnd(ctx context.Context) (evtlog.ID, error) {
+	if w.cfg.Archive == nil {
+		return w.end(ctx)
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if w.cfg.Archive != nil {
-		return w.cfg.Reader.Watermark(ctx)
-	}
+	return w.cfg.Reader.Watermark(ctx)
+}
+
+// end returns the ID of the newest record, which may not be archived yet.
+func (w *worker) end(ctx context.Context) (evtlog.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
 	end, _, err := w.cfg.Reader.End(ctx)
 	return end, err
 }

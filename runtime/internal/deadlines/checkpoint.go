@@ -27,8 +27,10 @@ const (
 )
 
 // needsCheckpoint waits for at least as many records as there are timers, which keeps the cost of
-// checkpoints per record constant.
-func (x *index) needsCheckpoint() bool { return x.unsaved >= max(checkpointInterval, len(x.times)) }
+// checkpoints per record constant. It also waits for unmarkedThrough, which a checkpoint does not store.
+func (x *index) needsCheckpoint() bool {
+	return x.unsaved >= max(checkpointInterval, len(x.times)) && !x.through.Less(x.unmarkedThrough)
+}
 
 // encodeCheckpoint returns the records of a checkpoint, with consecutive IDs from first.
 func encodeCheckpoint(x *index, first evtlog.ID) []evtlog.Record {

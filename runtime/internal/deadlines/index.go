@@ -48,6 +48,9 @@ type index struct {
 	through evtlog.ID
 	// unsaved counts the records that were indexed since the last checkpoint.
 	unsaved int
+	// unmarkedThrough is the ID up to which entities may have written records without having a Deadline
+	// function. It starts at the end of the stream, and becomes zero at the first mark.
+	unmarkedThrough evtlog.ID
 
 	// times contains all timers. Each of them is either in waiting or in taken.
 	times   map[evtlog.ID]int64
@@ -83,17 +86,20 @@ func (x *index) remove(id evtlog.ID) {
 
 // add indexes the next record of the stream.
 //
-// A plain append can change a deadline without a mark, so it gets a timer that is due immediately.
+// A plain append can change a deadline without a mark, and so can an event from before the entities
+// had a Deadline function. Both get a timer that is due immediately.
 // plain maps keys to such records within one read, in which only a key's newest one needs a timer.
 func (x *index) add(r evtlog.Record, now time.Time, plain map[string]evtlog.ID) {
 	x.through = r.ID
 	x.unsaved++
 	if mark, ok := MarkOf(r); ok {
+		x.unmarkedThrough = evtlog.ID{}
 		x.remove(mark.Replaces)
 		x.set(timer{mark.At, r.ID})
 		return
 	}
-	if writtenByEntity(r) || evtlog.CheckKey(r.Key()) != nil {
+	keepsDeadline := writtenByEntity(r) && x.unmarkedThrough.Less(r.ID)
+	if keepsDeadline || evtlog.CheckKey(r.Key()) != nil {
 		return
 	}
 	key := strings.Clone(r.Key()) // the original would keep the whole record in memory
