@@ -135,7 +135,13 @@ func (c *copier) copyPointer(v reflect.Value, ref reference) reflect.Value {
 func (c *copier) copySlice(v reflect.Value, ref reference) reflect.Value {
 	copied := reflect.MakeSlice(v.Type(), v.Len(), v.Cap())
 	c.copies[ref] = copied
-	reflect.Copy(copied, v)
+	// Apply can extend a slice into its spare capacity. References there are not copied, because
+	// deleted elements leave stale ones behind, which may overlap with the rest of the state.
+	n := v.Len()
+	if layoutOf(v.Type().Elem()).plain {
+		n = v.Cap()
+	}
+	reflect.Copy(copied.Slice(0, n), v.Slice(0, n))
 	c.detachElements(copied)
 	return copied
 }
