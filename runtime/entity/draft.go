@@ -172,6 +172,9 @@ func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 		Events: decided.events, ID: d.base.last, Duplicate: decided.duplicate,
 		cfg: d.cfg, base: d.base.state, records: d.records[:decided.end],
 	}}
+	if decided.end == len(d.records) {
+		r.base, r.records = d.state, nil
+	}
 	if decided.end > 0 {
 		r.ID = d.records[decided.end-1].ID
 	} else {

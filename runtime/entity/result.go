@@ -26,7 +26,8 @@ type Result[S, E any] struct {
 }
 
 // State returns the key's state as of r.ID, or the zero S if the call failed. Each call builds a new
-// copy, which the caller may modify. State performs no I/O, but may call Config.Apply.
+// copy, which the caller may modify. State performs no I/O, but calls Config.Apply if later commands
+// were written in the same append.
 func (r Result[S, E]) State() S {
 	if r.base == nil {
 		var none S

@@ -30,6 +30,17 @@ func TestResultEndsAtItsOwnEventsInASharedAppend(t *testing.T) {
 	}
 }
 
+func TestResultOfALoneCommandDoesNotApplyItsEventsAgain(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	r, err := p.Do(t.Context(), "ada", deposit(1))
+	check(t, err)
+	p.do("ada", deposit(2))
+	if state := r.State(); state.Balance != 1 || p.applied.Load() != 2 {
+		t.Errorf("the state is %v after %d calls of Apply", state, p.applied.Load())
+	}
+}
+
 func TestResultOfADuplicateIsCurrent(t *testing.T) {
 	t.Parallel()
 	_, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
