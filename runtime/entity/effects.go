@@ -54,6 +54,7 @@ var (
 // DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
 //
 //   - [evtlog.ErrGap]: d is so old that an earlier effect may have expired or been trimmed.
+//   - [evtlog.ErrNotArchived]: d is no longer in its stream, for example because Redis lost it.
 //   - [evtlog.ErrTooLarge]: the key already has 64 other pairs of source stream and effect name.
 //   - [*evtlog.ConfigError]: the stream of d is not open, or either stream uses ExternalArchive.
 func (es *Entities[S, E]) DoFor(ctx context.Context, key string, d evtlog.Delivery, effect string, decide func(S) ([]E, error)) (Result[S, E], error) {

@@ -279,6 +279,45 @@ func TestDoForAppliesNoEffectOfALostCause(t *testing.T) {
 	}
 }
 
+// A dead letter is archived separately from its original, so it can survive alone.
+func TestDoForAppliesNoEffectOfARetriedDeadLetterWhoseOriginalIsLost(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), newLosingArchive(paymentsName)
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store}, config{})
+	payments := p.openPayments(runtime.StreamConfig{Archive: store})
+	group, lost := payments.Group("credit"), pay(t, payments, 1)[0]
+	var repaired atomic.Bool
+	evtlogtest.Consume(t, group, func(ctx context.Context, d evtlog.Delivery) error {
+		if !repaired.Load() {
+			return evtlog.Dead("not yet")
+		}
+		err := p.credit(ctx, d)
+		if d.ID == lost.ID && errors.Is(err, evtlog.ErrNotArchived) {
+			return nil
+		}
+		return err
+	}, runtime.ConsumerConfig{})
+	wait.For(t, "the dead letter to be archived", func() bool {
+		last, err := store.Watermark(t.Context(), payments.Dead().Name())
+		return err == nil && !last.IsZero()
+	})
+	store.wipe(t, srv)
+	repaired.Store(true)
+	wait.For(t, "the client's retry", func() bool {
+		_, _, err := payments.Key("0").AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: "retry"}, nil)
+		return err == nil
+	})
+	check(t, p.rt.Drain(wait.Context(t)))
+
+	retried, err := group.RetryAll(wait.Context(t))
+	check(t, err)
+	if retried != 1 {
+		t.Fatalf("%d dead letters were retried", retried)
+	}
+	check(t, p.rt.Drain(wait.Context(t)))
+	p.wantBalance("ada", 1)
+}
+
 func TestDoForDoesNotDecideBeforeTheCauseIsArchived(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
