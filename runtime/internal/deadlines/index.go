@@ -94,6 +94,7 @@ func (x *index) add(r evtlog.Record, now time.Time, plain map[string]evtlog.ID) 
 	x.unsaved++
 	if mark, ok := MarkOf(r); ok {
 		x.unmarkedThrough = evtlog.ID{}
+		x.remove(plain[r.Key()]) // the mark accounts for all earlier records of its key
 		x.remove(mark.Replaces)
 		x.set(timer{mark.At, r.ID})
 		return

@@ -66,19 +66,20 @@ func TestIndexFollowsRecords(t *testing.T) {
 
 func TestIndexWakesExistingKeysUpToTheFirstMark(t *testing.T) {
 	x, plain := newIndex(), map[string]evtlog.ID{}
-	x.unmarkedThrough, x.unsaved = id(4), checkpointInterval
+	x.unmarkedThrough, x.unsaved = id(5), checkpointInterval
 	if x.needsCheckpoint() {
 		t.Error("a checkpoint would hide the remaining keys from the next scheduler")
 	}
 	for _, r := range []evtlog.Record{
 		record(1, "old", seq("1")),
 		record(2, "old", seq("2")),
-		record(3, "marked", seq("1"), Mark{At: 100}.Field()),
-		record(4, "new", seq("1")),
+		record(3, "marked", seq("1")),
+		record(4, "marked", seq("2"), Mark{At: 100}.Field()),
+		record(5, "new", seq("1")),
 	} {
 		x.add(r, time.UnixMilli(50), plain)
 	}
-	if got, want := x.waiting.Items(), []timer{{50, id(2)}, {100, id(3)}}; !slices.Equal(got, want) {
+	if got, want := x.waiting.Items(), []timer{{50, id(2)}, {100, id(4)}}; !slices.Equal(got, want) {
 		t.Errorf("the timers are %v, want %v", got, want)
 	}
 }
