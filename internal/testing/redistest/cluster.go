@@ -39,6 +39,13 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 		c.Masters[i].Do("CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(first), strconv.Itoa(last))
 	}
 	all := append(append([]*Server{}, c.Masters...), c.Replicas...)
+	// Nodes that choose their own epochs can give a replica the same epoch as its master. The other
+	// nodes then ignore that replica's CLUSTER FAILOVER TAKEOVER.
+	for i, s := range all {
+		if reply := s.Do("CLUSTER", "SET-CONFIG-EPOCH", strconv.Itoa(i+1)); reply != "+OK" {
+			t.Fatalf("redistest: SET-CONFIG-EPOCH: %s", reply)
+		}
+	}
 	for _, s := range all[1:] {
 		meet(t, all[0], s, buses[s])
 		meet(t, s, all[0], buses[all[0]])
