@@ -33,7 +33,7 @@ func TestCopySharesNothingMutable(t *testing.T) {
 		return &state{
 			embedded: embedded{[]int{1}}, scalars: map[string]int{"a": 1}, structs: map[string]unit{"a": {1}},
 			fast: Map[int, unit]{0: {1}}, deep: Map[int, []int]{0: {1}}, array: [1]*unit{{1}}, nested: [][]int{{1}},
-			boxed: embedded{[]int{1}}, number: big.NewInt(7), empty: []int{},
+			boxed: embedded{[]int{1}}, number: big.NewInt(7), empty: []int{}, none: nil,
 		}
 	}
 	original := build()
