@@ -43,7 +43,7 @@ var (
 func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	switch {
 	case s.archive == nil:
-		return configError("Archive", "nil", "WaitArchived requires an archive for "+string(s.name))
+		return configError("Archive", "nil", "WaitArchived requires an archive for "+string(s.name)+"; set Archive, or use a data directory")
 	case id.IsZero():
 		return configError("id", id, "must not be zero; pass the ID that an append returned")
 	}

@@ -158,7 +158,7 @@ var (
 // call queues c, and waits for its result.
 func (es *Entities[S, E]) call(ctx context.Context, key string, c *call[S, E]) result[S, E] {
 	if err := checkKey(key); err != nil {
-		return result[S, E]{err: err}
+		return result[S, E]{err: fmt.Errorf("cannot call an entity of %s: %w", es.log.Name(), err)}
 	}
 	if ctx.Err() != nil {
 		return result[S, E]{err: es.failure(key, context.Cause(ctx))}
