@@ -3,9 +3,12 @@ package main
 import (
 	"io"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/tools"
 )
 
 func TestEmbeddedEntityRowsCanBeMeasured(t *testing.T) {
+	tools.Test(t) // redis-cli and redis-benchmark
 	e, err := newEnv(t.Context(), options{alone: true}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
