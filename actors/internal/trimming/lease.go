@@ -25,8 +25,6 @@ type Lease struct {
 
 	held      bool
 	checkedAt time.Time // when the last successful request to Redis began
-	// interrupted is true if a request was cancelled, so that Redis may have granted the lease unnoticed.
-	interrupted bool
 }
 
 // NewLease returns a lease for the named task, without acquiring it.
@@ -42,11 +40,8 @@ func (l *Lease) Hold(ctx context.Context) (held bool, err error) {
 	}
 	now := time.Now()
 	held, err = l.log.AcquireLease(ctx, l.task, l.owner, LeaseTTL)
-	switch {
-	case err == nil:
-		l.held, l.checkedAt, l.interrupted = held, now, false
-	case ctx.Err() != nil:
-		l.interrupted = true
+	if err == nil {
+		l.held, l.checkedAt = held, now
 	}
 	return held, err
 }
@@ -54,11 +49,11 @@ func (l *Lease) Hold(ctx context.Context) (held bool, err error) {
 // Release gives up the lease, so that another process need not wait for it to expire. Release works
 // even if ctx has ended. It ignores errors, because the lease expires anyway.
 func (l *Lease) Release(ctx context.Context) {
-	if !l.held && !l.interrupted {
+	if !l.held {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = l.log.ReleaseLease(ctx, l.task, l.owner)
-	l.held, l.checkedAt, l.interrupted = false, time.Time{}, false
+	l.held, l.checkedAt = false, time.Time{}
 }

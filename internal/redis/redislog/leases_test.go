@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
@@ -169,4 +171,40 @@ func TestLeaseLastsNoLongerThanItsHolderAsked(t *testing.T) {
 	if left, err := strconv.Atoi(strings.TrimPrefix(reply, ":")); err != nil || left <= 1000 || left > 600_000 {
 		t.Errorf("it lasts %s ms more, want the holder's ten minutes", reply)
 	}
+}
+
+func TestCancelledLeaseRequestReportsItsOutcome(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	addr := fakeServer(t, admitting("7.0.15", func(words []string) string {
+		if words[0] == "EVALSHA" {
+			cancel()
+			<-within(t, 20*time.Millisecond).Done()
+		}
+		return ":1\r\n"
+	}))
+	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
+	began := time.Now()
+	held, err := l.AcquireLease(ctx, "work", "a", time.Minute)
+	if !held && time.Since(began) < leaseGrace {
+		t.Errorf("the caller does not know that it must release the lease: %v", err)
+	}
+}
+
+func TestGraceDelaysCancellationButNotTheDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for timeout, want := range map[time.Duration]time.Duration{time.Hour: leaseGrace, leaseGrace / 2: leaseGrace / 2} {
+			parent, cancel := context.WithTimeout(t.Context(), timeout)
+			ctx, stop := withGrace(parent)
+			began := time.Now()
+			cancel()
+			<-ctx.Done()
+			stop()
+			if got := time.Since(began); got != want {
+				t.Errorf("with a timeout of %s, the request ended after %s, want %s", timeout, got, want)
+			}
+		}
+	})
 }
