@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,11 +14,18 @@ import (
 	"time"
 )
 
-// rounds is the number of times that each side of a comparison is measured.
-const rounds = 3
-
 // A measurement runs a workload once, verifies the outcome, and returns the cost.
 type measurement func(ctx context.Context, e *env) (sample, error)
+
+// settled returns m preceded by a flush of the page cache and the release of unused memory, so that
+// m does not pay for the files that an earlier measurement wrote or deleted, or inherit its heap.
+func settled(m measurement) measurement {
+	return func(ctx context.Context, e *env) (sample, error) {
+		debug.FreeOSMemory()
+		syscall.Sync()
+		return m(ctx, e)
+	}
+}
 
 // A comparison defines a row of the report that compares evtlog (product) with a baseline (limit).
 // [Row] describes the fields that the two types share.
@@ -93,7 +101,7 @@ func measureInTurn(ctx context.Context, e *env, pairings []pairing) (rows []Row,
 		}
 	}
 	samples := map[*side][]sample{}
-	for round := range rounds {
+	for round := range e.rounds() {
 		for _, p := range pairings {
 			for _, s := range []*side{p.limitSide, p.productSide} {
 				if s == nil || len(samples[s]) > round {

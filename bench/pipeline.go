@@ -28,7 +28,7 @@ const (
 )
 
 func pipelineBenchmark() benchmark {
-	plain, parquet := &side{measure: measurePipeline(false)}, &side{measure: measurePipeline(true)}
+	plain, parquet := &side{measure: settled(measurePipeline(false))}, &side{measure: settled(measurePipeline(true))}
 	synced := &side{measure: measureJetStream("jetstream-pipeline", "1s", pipelineEvents)}
 	unsynced := &side{measure: measureJetStream("jetstream-pipeline", "default", pipelineEvents)}
 	const against = "JetStream, both synced each second"

@@ -167,6 +167,7 @@ func TestSharedMeasurementRunsOncePerRound(t *testing.T) {
 		last    float64
 	}{
 		{options{}, "LabLabLab", 1.5},
+		{options{once: true}, "Lab", 1.5},
 		{options{only: "a"}, "LaLaLa", 0.5},
 		{options{alone: true}, "ababab", 30},
 	} {
