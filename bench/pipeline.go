@@ -28,21 +28,38 @@ const (
 )
 
 func pipelineBenchmark() benchmark {
-	plain, parquet := &side{measure: settled(measurePipeline(false))}, &side{measure: settled(measurePipeline(true))}
+	plain := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents}))}
+	parquet := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents, parquet: true}))}
 	synced := &side{measure: measureJetStream("jetstream-pipeline", "1s", pipelineEvents)}
 	unsynced := &side{measure: measureJetStream("jetstream-pipeline", "default", pipelineEvents)}
 	const against = "JetStream, both synced each second"
 	return combinePairings(
-		pairing{comparison{name: "pipeline", against: against, unit: "events/s", target: atLeast(1.3)}, plain, synced},
+		pairing{comparison{name: "pipeline", against: against, unit: "events/s", target: atLeast(1.6)}, plain, synced},
 		pairing{comparison{name: "pipeline-parquet", against: against + "; it makes no Parquet", unit: "events/s", target: atLeast(0.9)}, parquet, synced},
 		pairing{comparison{name: "pipeline-vs-default", against: "JetStream's default, synced each 2 minutes", unit: "events/s", informative: true}, plain, unsynced},
 	)
 }
 
+// pipelineCommitBenchmark gives JetStream fewer events, so that both sides run for a few seconds.
+func pipelineCommitBenchmark() benchmark {
+	return comparison{
+		name: "pipeline-commit", against: "JetStream, both sync each write", unit: "events/s", target: atLeast(2),
+		limit:   measureJetStream("jetstream-pipeline", "always", 10_000),
+		product: settled(measurePipeline(pipelineLoad{events: 32_000, durability: runtime.Commit})),
+	}.asBenchmark()
+}
+
+// pipelineLoad contains the settings that differ between the pipeline rows.
+type pipelineLoad struct {
+	events     int
+	durability runtime.Durability
+	// parquet includes uploading the events to a local bucket.
+	parquet bool
+}
+
 // measurePipeline appends webhook events, and measures the time until all events have reached an
-// ordered group, the followers and the archive. If parquet is set, the time also includes uploading
-// the events to a local bucket.
-func measurePipeline(parquet bool) measurement {
+// ordered group, the followers and the archive.
+func measurePipeline(load pipelineLoad) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		e, err := e.withSyncedRedis("everysec")
 		if err != nil {
@@ -55,21 +72,21 @@ func measurePipeline(parquet bool) measurement {
 		}
 		defer file.Close()
 		var store archive.Archive = file
-		if parquet {
+		if load.parquet {
 			store, err = history.New(file, history.Config{Bucket: e.path("history")})
 			if err != nil {
 				return sample{}, err
 			}
 		}
-		return e.runPipeline(ctx, store)
+		return e.runPipeline(ctx, store, load)
 	}
 }
 
-func (e *env) runPipeline(ctx context.Context, store archive.Archive) (sample, error) {
-	name, events := streamOf("pipeline"), e.scale(pipelineEvents)
+func (e *env) runPipeline(ctx context.Context, store archive.Archive, load pipelineLoad) (sample, error) {
+	name, events := streamOf("pipeline"), e.scale(load.events)
 	var handled atomic.Int64
 	rt, log, err := e.start(ctx, fixture.Process{
-		Streams: []runtime.StreamConfig{{Name: name, Archive: store, Retention: evtlog.KeepLast(keptInRedis)}},
+		Streams: []runtime.StreamConfig{{Name: name, Archive: store, Durability: load.durability, Retention: evtlog.KeepLast(keptInRedis)}},
 		Consumers: []fixture.Consumer{{
 			Stream: name, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Ordered: true},
 			Handler: func(context.Context, evtlog.Delivery) error {
