@@ -192,8 +192,9 @@ func countVoters(st archive.NodeStatus) (n int) {
 // server runs in a separate process that can be killed or profiled.
 func childCommands() map[string]func(ctx context.Context, args []string, out io.Writer) error {
 	return map[string]func(ctx context.Context, args []string, out io.Writer) error{
-		"node":  runNode,
-		"serve": runServe,
+		"broadcast": runBroadcaster,
+		"node":      runNode,
+		"serve":     runServe,
 	}
 }
 

@@ -59,13 +59,18 @@ func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(ad
 	}
 	cmd.Env = append(os.Environ(), "EVTLOG_DATA="+cfg.data, "EVTLOG_REDIS_URL="+cfg.redis, "EVTLOG_HTTP_LISTEN="+address,
 		"EVTLOG_HEALTH_LISTEN=off", fmt.Sprintf("EVTLOG_STREAMS=[{name: %s, keep_last: %d}]", servedStream, cfg.keepLast))
+	return whileRunning(ctx, cmd, address, measure)
+}
+
+// whileRunning is like whileServing, for any command that serves HTTP at address.
+func whileRunning(ctx context.Context, cmd *exec.Cmd, address string, measure func(address string) (sample, error)) (sample, error) {
 	before := childrenCPU()
 	process, err := child.Start(cmd, nil)
 	if err != nil {
 		return sample{}, err
 	}
 	defer process.Kill()
-	if err := waitUntil(ctx, "evtlog serve replies", func() (bool, error) { return isServing(process, address) }); err != nil {
+	if err := waitUntil(ctx, "the server replies", func() (bool, error) { return isServing(process, address) }); err != nil {
 		return sample{}, err
 	}
 	s, err := measure(address)
