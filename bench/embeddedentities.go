@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"sync/atomic"
 
@@ -35,7 +36,9 @@ func embeddedEntityBenchmarks(n embeddedEntitySizes) []benchmark {
 
 // inDirectory calls f with a runtime on a new data directory, and with a stream of that runtime.
 func (e *env) inDirectory(ctx context.Context, f func(*runtime.Runtime, *runtime.Stream) (sample, error)) (sample, error) {
-	rt, err := embedded.Start(ctx, e.path(e.uniqueName("data")), runtime.Config{})
+	dir := e.path(e.uniqueName("data"))
+	defer os.RemoveAll(dir)
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	if err != nil {
 		return sample{}, err
 	}

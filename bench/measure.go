@@ -195,6 +195,8 @@ type sample struct {
 	elapsed time.Duration
 	// p50 and p99 are latencies of single calls in microseconds.
 	p50, p99 float64
+	// soloP50 is the median latency in a separate phase with one caller (see commandLoad).
+	soloP50 float64
 	// allocs and bytes count the heap allocations of the whole process.
 	allocs, bytes uint64
 	// clientCPU is the CPU time of the process that ran the workload, and serverCPU is the CPU time
@@ -320,6 +322,29 @@ func (e *env) measureCalls(records, callers int, call func() error) (sample, err
 		})
 	})
 	return s.withLatencies(latencies), err
+}
+
+// measureFor repeats call in each of the concurrent callers until that caller has spent d.
+func (e *env) measureFor(d time.Duration, callers int, call func() error) (sample, error) {
+	latencies := make([][]time.Duration, callers)
+	s, err := e.measure(0, func() error {
+		return inParallel(callers, func(caller int) error {
+			last := time.Now()
+			end := last.Add(d)
+			for last.Before(end) {
+				if err := call(); err != nil {
+					return err
+				}
+				now := time.Now()
+				latencies[caller] = append(latencies[caller], now.Sub(last))
+				last = now
+			}
+			return nil
+		})
+	})
+	all := slices.Concat(latencies...)
+	s.records = len(all)
+	return s.withLatencies(all), err
 }
 
 // ownCPU returns the user and system CPU time of this process.

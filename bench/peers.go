@@ -23,6 +23,7 @@ type peerResult struct {
 	Seconds    float64 `json:"seconds"`
 	P50        float64 `json:"p50_us"`
 	P99        float64 `json:"p99_us"`
+	SoloP50    float64 `json:"solo_p50_us"`
 	Allocs     uint64  `json:"allocs"`
 	Bytes      uint64  `json:"bytes"`
 	CPUSeconds float64 `json:"cpu_seconds"`
@@ -30,7 +31,7 @@ type peerResult struct {
 
 func (r peerResult) sample() sample {
 	return sample{
-		records: r.Records, elapsed: seconds(r.Seconds), p50: r.P50, p99: r.P99,
+		records: r.Records, elapsed: seconds(r.Seconds), p50: r.P50, p99: r.P99, soloP50: r.SoloP50,
 		allocs: r.Allocs, bytes: r.Bytes, clientCPU: seconds(r.CPUSeconds),
 	}
 }
@@ -46,7 +47,7 @@ func buildPeers(ctx context.Context, dir string) (string, error) {
 	program := filepath.Join(dir, "peers")
 	cmd := exec.CommandContext(ctx, "go", "build", "-C", filepath.Join(root, peersModule), "-o", program, ".")
 	// The caller's workspace and vendor settings must not apply to this module.
-	cmd.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=readonly")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=-mod=readonly")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("the peers cannot be built (their versions are pinned in %s/go.mod and come from the Go module proxy): %w: %s", peersModule, err, out)
 	}

@@ -29,7 +29,22 @@ const (
 // serveNATS runs a NATS server with JetStream in the child process that startNATS creates. It
 // prints the server's URL to out, and returns when standard input is closed.
 func serveNATS(j job, out io.Writer) error {
-	o := &server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoLog: true, NoSigs: true, JetStream: true, StoreDir: j.dir}
+	s, err := startServer(j, &server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT})
+	if err != nil {
+		return err
+	}
+	defer s.Shutdown()
+	fmt.Fprintln(out, s.ClientURL())
+	_, err = io.Copy(io.Discard, os.Stdin)
+	return err
+}
+
+// startServer adds the job's JetStream settings to o, and starts a server in this process.
+func startServer(j job, o *server.Options) (*server.Server, error) {
+	o.NoLog = true
+	o.NoSigs = true
+	o.JetStream = true
+	o.StoreDir = j.dir
 	switch j.sync {
 	case "default":
 	case "always":
@@ -37,20 +52,18 @@ func serveNATS(j job, out io.Writer) error {
 	case "1s":
 		o.SyncInterval = time.Second
 	default:
-		return fmt.Errorf("-sync %q is unknown; use default, 1s or always", j.sync)
+		return nil, fmt.Errorf("-sync %q is unknown; use default, 1s or always", j.sync)
 	}
 	s, err := server.NewServer(o)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	s.Start()
-	defer s.Shutdown()
 	if !s.ReadyForConnections(serverTimeout) {
-		return errors.New("the NATS server did not get ready")
+		s.Shutdown()
+		return nil, errors.New("the NATS server did not get ready")
 	}
-	fmt.Fprintln(out, s.ClientURL())
-	_, err = io.Copy(io.Discard, os.Stdin)
-	return err
+	return s, nil
 }
 
 // natsProcess is a NATS server in a child process, with one file-backed stream.
@@ -81,10 +94,7 @@ func withNATS(ctx context.Context, j job, measure func(*natsProcess) (Result, er
 	if err != nil {
 		return result, err
 	}
-	if info.State.Msgs != uint64(result.Records) {
-		return result, fmt.Errorf("the stream holds %d messages after %d were published", info.State.Msgs, result.Records)
-	}
-	return result, nil
+	return result, checkStored(int(info.State.Msgs), result.Records)
 }
 
 func startNATS(ctx context.Context, j job) (*natsProcess, error) {
@@ -120,8 +130,12 @@ func (p *natsProcess) makeStream(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.stream, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: streamName, Subjects: []string{subject, subject + ".*"}, Storage: jetstream.FileStorage})
+	p.stream, err = createStream(ctx, js)
 	return err
+}
+
+func createStream(ctx context.Context, js jetstream.JetStream) (jetstream.Stream, error) {
+	return js.CreateStream(ctx, jetstream.StreamConfig{Name: streamName, Subjects: []string{subject, subject + ".*"}, Storage: jetstream.FileStorage})
 }
 
 // connect opens a connection, which stop closes.

@@ -1,8 +1,9 @@
 // Command peers runs one benchmark workload on a system that evtlog is compared with (NATS
-// JetStream, Watermill or plain redigo), and prints the result as a JSON object. The bench command
-// builds and runs it. It is a separate module so that evtlog does not depend on NATS or Watermill.
+// JetStream, SQLite, Watermill or plain redigo), and prints the result as JSON. The bench command
+// builds and runs it. It is a separate module so that evtlog does not depend on those systems.
 //
-//	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL] WORKLOAD
+//	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL]
+//	      [-keys N] [-concurrent DURATION] [-solo DURATION] WORKLOAD
 package main
 
 import (
@@ -35,6 +36,9 @@ type job struct {
 	events string
 	// sync is how often JetStream syncs its files.
 	sync string
+	// The command workloads use these fields instead of records (see measureCommands).
+	keys             int
+	concurrent, solo time.Duration
 }
 
 // A workload sets up a system, runs a benchmark on it, and returns the cost without the setup.
@@ -42,13 +46,16 @@ type workload func(ctx context.Context, j job) (Result, error)
 
 func workloads() map[string]workload {
 	return map[string]workload{
-		"jetstream-consume":    jetstreamConsume,
-		"jetstream-idempotent": jetstreamIdempotent,
-		"jetstream-iflast":     jetstreamIfLast,
-		"jetstream-pipeline":   jetstreamPipeline,
-		"jetstream-post":       jetstreamPost,
-		"redigo-endtoend":      redigoEndToEnd,
-		"watermill-publish":    watermillPublish,
+		"jetstream-commands":      jetstreamCommands,
+		"jetstream-consume":       jetstreamConsume,
+		"jetstream-idempotent":    jetstreamIdempotent,
+		"jetstream-iflast":        jetstreamIfLast,
+		"jetstream-pipeline":      jetstreamPipeline,
+		"jetstream-post":          jetstreamPost,
+		"redigo-endtoend":         redigoEndToEnd,
+		"sqlite-batched-commands": sqliteBatchedCommands,
+		"sqlite-commands":         sqliteCommands,
+		"watermill-publish":       watermillPublish,
 	}
 }
 
@@ -72,6 +79,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	flags.IntVar(&j.callers, "callers", 1, "number of callers")
 	flags.StringVar(&j.events, "events", "", "file with one event in each line")
 	flags.StringVar(&j.sync, "sync", "default", "sync_interval of JetStream: default, 1s or always")
+	flags.IntVar(&j.keys, "keys", keys, "number of keys that receive commands")
+	flags.DurationVar(&j.concurrent, "concurrent", time.Second, "how long all callers send commands")
+	flags.DurationVar(&j.solo, "solo", time.Second, "how long a single caller sends commands")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -101,7 +111,7 @@ func versions(out io.Writer) error {
 	found := map[string]string{}
 	for _, m := range info.Deps {
 		switch m.Path {
-		case "github.com/ThreeDotsLabs/watermill", "github.com/ThreeDotsLabs/watermill-redisstream",
+		case "github.com/ThreeDotsLabs/watermill", "github.com/ThreeDotsLabs/watermill-redisstream", "modernc.org/sqlite",
 			"github.com/gomodule/redigo", "github.com/nats-io/nats-server/v2", "github.com/nats-io/nats.go", "github.com/redis/go-redis/v9":
 			found[m.Path] = m.Version
 		}
@@ -110,12 +120,13 @@ func versions(out io.Writer) error {
 }
 
 // Result is the cost of a workload. Allocs, Bytes and CPUSeconds cover this whole process, but not
-// the server.
+// a server in another process. SoloP50 is the median latency of a single caller.
 type Result struct {
 	Records    int     `json:"records"`
 	Seconds    float64 `json:"seconds"`
 	P50        float64 `json:"p50_us"`
 	P99        float64 `json:"p99_us"`
+	SoloP50    float64 `json:"solo_p50_us"`
 	Allocs     uint64  `json:"allocs"`
 	Bytes      uint64  `json:"bytes"`
 	CPUSeconds float64 `json:"cpu_seconds"`
@@ -136,6 +147,14 @@ func measureFunc(records int, latencies []time.Duration, f func() error) (Result
 		Records: records, Seconds: took.Seconds(), P50: percentile(latencies, 50), P99: percentile(latencies, 99),
 		Allocs: after.Mallocs - before.Mallocs, Bytes: after.TotalAlloc - before.TotalAlloc, CPUSeconds: cpu,
 	}, err
+}
+
+// checkStored returns an error unless a system has stored exactly the events that it acknowledged.
+func checkStored(stored, acknowledged int) error {
+	if stored != acknowledged {
+		return fmt.Errorf("%d events are stored after %d were acknowledged", stored, acknowledged)
+	}
+	return nil
 }
 
 // percentile returns the pth percentile of sorted in microseconds, or 0 if sorted is empty.
