@@ -30,9 +30,9 @@ const (
 // drawing collects SVG elements.
 type drawing struct{ bytes.Buffer }
 
-func (d *drawing) open(height int, title string) {
-	fmt.Fprintf(d, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="%s">`+"\n",
-		chartWidth, height, colourText)
+func (d *drawing) open(height, fontSize int, title string) {
+	fmt.Fprintf(d, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="%d" fill="%s">`+"\n",
+		chartWidth, height, fontSize, colourText)
 	fmt.Fprintf(d, "<title>%s</title>\n<rect width=\"%d\" height=\"%d\" fill=\"#ffffff\"/>\n", escapeXML(title), chartWidth, height)
 	d.text(margin, margin+8, "start", "bold", title)
 }
@@ -102,7 +102,7 @@ func drawGrowthChart(r Report) []byte {
 	lines := caption(r.Host)
 	bottom := float64(margin + 2*lineHeight + (len(rows)+1)/2*panelHeight)
 	var d drawing
-	d.open(int(bottom)+margin+captionGap*len(lines), "Cost of one unit of work over size: a level line grows no faster than its work")
+	d.open(int(bottom)+margin+captionGap*len(lines), 12, "Cost of one unit of work over size: a level line grows no faster than its work")
 	for i, row := range rows {
 		d.panel(row, float64(margin+i%2*(panelWidth+margin)), float64(margin+2*lineHeight+i/2*panelHeight))
 	}

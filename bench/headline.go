@@ -1,0 +1,158 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// headlineRuns is the number of reports that "scripts/bench.sh headline" records.
+const headlineRuns = 5
+
+// A headlineTable is a published table. Its intro ends with the names of the columns.
+type headlineTable struct {
+	intro string
+	rows  []headlineRow
+}
+
+// A headlineRow contains the name of a row, the first two cells, and the suffix of its values.
+type headlineRow struct{ name, workload, detail, suffix string }
+
+var headlineTables = []headlineTable{
+	{
+		intro: `**Embedded in a Go program.** Each command appends one small event to one of 10,000 keys, and evtlog syncs the event to disk before it replies.
+The other systems do the same, except that JetStream by default syncs every 2 minutes. For latency, a lower ratio is better.
+
+| Workload | Compared with | evtlog | Other | Ratio (range) |`,
+		rows: []headlineRow{
+			{"embedded-commands", "Throughput, 64 callers", "NATS JetStream, syncing every write", "/s"},
+			{"embedded-commands-vs-sqlite", "", "SQLite", "/s"},
+			{"embedded-commands-vs-batched", "", "SQLite, batched transactions", "/s"},
+			{"embedded-commands-vs-default", "", "JetStream's default", "/s"},
+			{"embedded-latency", "Median latency, one caller", "JetStream, syncing every write", " µs"},
+			{"embedded-latency-vs-sqlite", "", "SQLite", " µs"},
+			{"embedded-latency-vs-default", "", "JetStream's default", " µs"},
+			{"embedded-keys", "Throughput, 100,000 keys", "evtlog with 100 keys", "/s"},
+		},
+	},
+	{
+		intro: `**With your own Redis, or as a server.** The events are GitHub webhook payloads of about 2 kB, with 10,000 keys.
+
+| Workload | Sync to disk | evtlog | NATS JetStream | Ratio (range) |`,
+		rows: []headlineRow{
+			{"pipeline", "Go library: 64 writers, one ordered consumer group, two live readers", "Every second", "/s"},
+			{"pipeline-commit", "Go library, with `Commit` durability", "Every write", "/s"},
+			{"pipeline-parquet", "Go library, with evtlog also writing Parquet", "Every second", "/s"},
+			{"pipeline-vs-default", "Go library, against JetStream's default settings", "evtlog: every second; JetStream: every 2 minutes", "/s"},
+			{"serve-post", "Server: 64 connections, one event per request", "Every write", "/s"},
+			{"serve-post-vs-default", "Server, with default settings", "evtlog: every write; JetStream: every 2 minutes", "/s"},
+		},
+	},
+}
+
+const headlineMethod = `Each figure is the median of five runs on a %d-core machine. The machine's speed varies, so the ratio compares measurements from the same run,
+and can differ from the quotient of the two medians. The range shows the lowest and the highest ratio of the five runs.
+`
+
+// headline contains the results that the README and the manual publish.
+type headline struct {
+	cores int
+	rows  map[string]results
+}
+
+// results contains the values of one row in each run.
+type results struct{ product, limit, ratio []float64 }
+
+func headlinePath(dir string, run int) string {
+	return filepath.Join(dir, fmt.Sprintf("headline-%d.json", run+1))
+}
+
+// readHeadline reads the recorded runs in dir. It fails unless each run has every published row.
+func readHeadline(dir string) (headline, error) {
+	h := headline{rows: map[string]results{}}
+	for run := range headlineRuns {
+		path := headlinePath(dir, run)
+		report, err := readReport(path)
+		if err != nil {
+			return h, err
+		}
+		if err := h.add(report); err != nil {
+			return h, fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return h, nil
+}
+
+func (h *headline) add(report Report) error {
+	h.cores = report.Host.Cores
+	for _, name := range headlineNames() {
+		i := slices.IndexFunc(report.Rows, func(r Row) bool { return r.Name == name && r.Limit > 0 })
+		if i < 0 {
+			return fmt.Errorf("the row %s has no figures; run scripts/bench.sh headline on an idle machine", name)
+		}
+		r := h.rows[name]
+		r.product = append(r.product, report.Rows[i].Product)
+		r.limit = append(r.limit, report.Rows[i].Limit)
+		r.ratio = append(r.ratio, report.Rows[i].Ratio)
+		h.rows[name] = r
+	}
+	return nil
+}
+
+func headlineNames() (names []string) {
+	for _, table := range headlineTables {
+		for _, row := range table.rows {
+			names = append(names, row.name)
+		}
+	}
+	return names
+}
+
+// showHeadline prints the tables or the chart for the recorded runs in dir.
+func showHeadline(out io.Writer, format, dir string) error {
+	h, err := readHeadline(dir)
+	if err != nil {
+		return err
+	}
+	switch format {
+	case "md":
+		_, err = io.WriteString(out, h.tables())
+	case "svg":
+		_, err = out.Write(h.chart())
+	default:
+		err = errors.New("-headline needs -o md or -o svg")
+	}
+	return err
+}
+
+// tables returns the published tables as Markdown.
+func (h headline) tables() string {
+	var b strings.Builder
+	for _, table := range headlineTables {
+		b.WriteString(table.intro + "\n|---|---|--:|--:|--:|\n")
+		for _, row := range table.rows {
+			r := h.rows[row.name]
+			fmt.Fprintf(&b, "| %s | %s | %s | %s | %.2f (%.2f–%.2f) |\n", row.workload, row.detail,
+				formatMedian(r.product)+row.suffix, formatMedian(r.limit)+row.suffix, median(r.ratio), slices.Min(r.ratio), slices.Max(r.ratio))
+		}
+		b.WriteString("\n")
+	}
+	fmt.Fprintf(&b, headlineMethod, h.cores)
+	return b.String()
+}
+
+// formatMedian rounds the median to three significant digits, so that 17287 becomes "17,300".
+func formatMedian(values []float64) string {
+	v := median(values)
+	step := max(1, math.Pow10(int(math.Log10(v))-2))
+	digits := strconv.Itoa(int(math.Round(v/step) * step))
+	for i := len(digits) - 3; i > 0; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return digits
+}
