@@ -15,7 +15,7 @@ var dataCommands = map[string]handler{
 
 	"GET": get, "INCR": incr, "MGET": mGet, "SET": setString,
 
-	"HDEL": hDel, "HEXISTS": hExists, "HGET": hGet, "HINCRBY": hIncrBy, "HKEYS": hKeys, "HMGET": hmGet,
+	"HDEL": hDel, "HEXISTS": hExists, "HGET": hGet, "HINCRBY": hIncrBy, "HKEYS": hKeys, "HLEN": hLen, "HMGET": hmGet,
 	"HSET": hSet, "HSTRLEN": hStrLen,
 
 	"SADD": sAdd, "SMEMBERS": sUnion, "SREM": sRem, "SUNION": sUnion,

@@ -49,6 +49,11 @@ func hKeys(c *client, a *arguments) (any, error) {
 	return slices.Sorted(maps.Keys(h)), err
 }
 
+func hLen(c *client, a *arguments) (any, error) {
+	h, err := lookup[hash](c, a, a.word())
+	return len(h), err
+}
+
 func hStrLen(c *client, a *arguments) (any, error) {
 	key, field := a.word(), a.word()
 	h, err := lookup[hash](c, a, key)
