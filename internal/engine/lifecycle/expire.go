@@ -185,6 +185,9 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	if !f.Deleted.Less(through) {
 		return nil
 	}
+	if err := s.Redis.DropLastIDs(ctx); err != nil {
+		return err
+	}
 	if s.Snapshots != nil {
 		if err := s.Snapshots.Expire(ctx, s.name(), through); err != nil {
 			return err

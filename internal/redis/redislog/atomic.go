@@ -23,7 +23,7 @@ import (
 // reply is lost, the caller therefore knows in which epoch to look for the records.
 
 var (
-	atomicSource = source("epoch", "require_epoch", "removed", "keyindex", "atomic")
+	atomicSource = source("epoch", "require_epoch", "removed", "lastids", "keyindex", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	fenceScript  = script("fence")
 )
@@ -66,6 +66,9 @@ type AtomicRequest struct {
 	evtlog.Precondition
 	// Key is the record key to which the precondition applies, or "" for the whole stream.
 	Key string
+	// EmptyThrough, if not zero, is a watermark up to which the caller has found no record of Key in the
+	// archive. It saves a new key the outcome [Verify].
+	EmptyThrough evtid.ID
 	// Window is how long the idempotency key is remembered.
 	Window time.Duration
 	// Tag is set if the append has an idempotency key.
@@ -161,11 +164,11 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 	}
 	if c.appends == 0 {
 		w.forgetDoubtfulEpoch()
-		c.keys.add(stream.Key(), IndexKey(stream), TrimMarkKey(stream), UndoKey(stream), FenceKey(stream, w.token))
+		c.keys.add(stream.Key(), IndexKey(stream), LastIDsKey(stream), TrimMarkKey(stream), UndoKey(stream), FenceKey(stream, w.token))
 		c.args.add(paddedEntryID(newestAtConnect), w.epoch)
 	}
 	if a.IfLast != nil {
-		c.args.add("IF", a.Key, w.condition(*a.IfLast, v))
+		c.args.add("IF", a.Key, w.condition(a, v))
 	}
 	if a.Part != nil {
 		c.args.add("STEP", a.producerStep())
@@ -183,7 +186,7 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 	c.args.add(strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
 		n := 3 + 2*len(r.Fields)
-		c.args.add(r.Key(), strconv.Itoa(n))
+		c.args.add(r.Key(), paddedEntryID(r.ID), strconv.Itoa(n))
 		c.args = encoded{appendEntry(c.args.bytes, r.ID, r.Fields), c.args.words + n}
 	}
 	c.appends++
@@ -207,11 +210,16 @@ func (c *atomicCalls) addFirstAppend(a *AtomicRequest) {
 	c.args = encoded{appendBulk(c.args.bytes, value), c.args.words + 1}
 }
 
-func (w *Writer) condition(ifLast evtid.ID, v Verification) string {
-	if !v.isValid(w, w.epoch) {
-		return paddedEntryID(ifLast)
+// condition returns the argument of atomic.lua for IfLast.
+func (w *Writer) condition(a *AtomicRequest, v Verification) string {
+	expected := paddedEntryID(*a.IfLast)
+	switch {
+	case v.isValid(w, w.epoch):
+		return expected + v.through + paddedEntryID(v.Last.ID)
+	case !a.EmptyThrough.IsZero():
+		return expected + paddedEntryID(a.EmptyThrough) + paddedEntryID(evtid.ID{})
 	}
-	return paddedEntryID(ifLast) + v.through + paddedEntryID(v.Last.ID)
+	return expected
 }
 
 // endAtomic completes the script call that is being assembled, if any.

@@ -161,7 +161,8 @@ func (l *Log) epochRequirement() string {
 // BeginEpoch begins a new epoch in the given phase, and creates the stream's key if necessary. It
 // returns [evtlog.ErrRecovering] if the epoch or the phase is no longer that of from.
 func (l *Log) BeginEpoch(ctx context.Context, from State, phase Phase) (State, error) {
-	cmd := eval(beginEpochScript, l.stateKeys(), from.Epoch, string(from.Phase), rand.Text(), string(phase))
+	keys := []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream), LastIDsKey(l.stream), EpochKey(l.stream)}
+	cmd := eval(beginEpochScript, keys, from.Epoch, string(from.Phase), rand.Text(), string(phase))
 	return query(ctx, l, "begin an epoch of", cmd, stateOf)
 }
 

@@ -334,8 +334,8 @@ func (p *indexPage) receiveRecords(s *session, count int) error {
 // deleting it is always safe. scripts/keyindex.lua describes its format.
 
 var (
-	keyReadScript  = script("keyindex", "keyread")
-	keyPruneScript = script("keyindex", "keyprune")
+	keyReadScript  = script("lastids", "keyindex", "keyread")
+	keyPruneScript = script("lastids", "keyindex", "keyprune")
 )
 
 // positionSize is the length of a padded entry ID.
@@ -352,7 +352,9 @@ func paddedEntryID(id evtid.ID) string {
 	return string(ms) + zero[len(ms):len(zero)-len(seq)] + string(seq)
 }
 
-func (l *Log) indexKeys() []string { return []string{l.stream.Key(), IndexKey(l.stream)} }
+func (l *Log) indexKeys() []string {
+	return []string{l.stream.Key(), IndexKey(l.stream), LastIDsKey(l.stream)}
+}
 
 func isNoScript(err error) bool { return errors.As(err, new(redis.Error)) } // other error replies are a *ServerError
 
@@ -371,7 +373,13 @@ func (l *Log) PruneIndex(ctx context.Context) error {
 	return err
 }
 
-// DropIndex deletes the index of keys. Its next use builds it again.
+// DropIndex deletes the index of keys and the cache of last IDs. Both are rebuilt on demand.
 func (l *Log) DropIndex(ctx context.Context) error {
-	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream)}, nil)
+	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream), LastIDsKey(l.stream)}, nil)
+}
+
+// DropLastIDs deletes the cache of last IDs (see scripts/lastids.lua). To remove records from the log,
+// first trim them from Redis and then call DropLastIDs, so that IfLast no longer accepts their IDs.
+func (l *Log) DropLastIDs(ctx context.Context) error {
+	return l.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(l.stream)}, nil)
 }

@@ -44,6 +44,9 @@ func LeaseKey(s keyspace.StreamName, name string) string { return s.Prefix() + "
 // IndexKey returns the key of the sorted set that indexes records by their keys.
 func IndexKey(s keyspace.StreamName) string { return s.Prefix() + "keyindex" }
 
+// LastIDsKey returns the key of the hash that caches the last ID of each record key.
+func LastIDsKey(s keyspace.StreamName) string { return s.Prefix() + "lastids" }
+
 // SnapshotKeyPrefix returns the prefix of the keys of entity snapshots.
 func SnapshotKeyPrefix(s keyspace.StreamName) string { return s.Prefix() + "snapshot:" }
 

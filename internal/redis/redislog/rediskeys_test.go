@@ -16,6 +16,7 @@ func TestRedisKeysKeepTheirStoredNames(t *testing.T) {
 		"delays":     DelaysKey(s),
 		"lease:x":    LeaseKey(s, "x"),
 		"keyindex":   IndexKey(s),
+		"lastids":    LastIDsKey(s),
 		"snapshot:":  SnapshotKeyPrefix(s),
 		"once:x":     IdempotencyKey(s, "x"),
 		"producer:x": ProducerKey(s, "x"),

@@ -52,7 +52,7 @@ type Undone struct {
 // watermark, deletes their records above the archive's watermark w, and drops the key index. The
 // result is valid even after an error.
 func (l *Log) Undo(ctx context.Context, in State, w evtid.ID) (undone Undone, err error) {
-	keys := []string{l.stream.Key(), UndoKey(l.stream), IndexKey(l.stream)}
+	keys := []string{l.stream.Key(), UndoKey(l.stream), IndexKey(l.stream), LastIDsKey(l.stream)}
 	cmd := l.evalIn(in, undoScript, keys, positionOf(in.Published), positionOf(w))
 	for again := true; again; {
 		reply, err := query(ctx, l, "undo atomic appends to", cmd, redis.Values)

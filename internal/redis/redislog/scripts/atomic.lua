@@ -1,19 +1,19 @@
 -- Runs several atomic appends, each of which writes all of its records or none. A position is an
 -- entry ID that is padded to 21 characters.
 --
--- KEYS: live stream, key index, trim mark, undo, this connection's fence; then the Redis
+-- KEYS: live stream, key index, last IDs, trim mark, undo, this connection's fence; then the Redis
 -- key of each idempotency key, followed by that of its producer if it has one.
 -- ARGV: the position of the newest ID when the connection was opened, and the epoch that the caller
 -- expects. Then, for each append:
 --   - with IfLast: 'IF', the record key ('' for the whole stream), and the condition
 --   - with a producer: 'STEP' and "<expected position> <next position> <TTL in ms>"
 --   - the value to store under the idempotency key, or '', and the number of records
---   - for each record: its key, the number of XADD arguments, and those arguments
+--   - for each record: its key, its position, the number of XADD arguments, and those arguments
 --
 -- The last argument is the TTL in ms of all idempotency keys.
 --
--- A condition is the expected position. After a VERIFY reply, it is followed by the position in
--- that reply and by the key's last position, which the caller has read from the whole log.
+-- A condition is the expected position. If the caller has searched the log for the key, as it must
+-- after a VERIFY reply, two more positions follow: how far it has searched, and the key's last record.
 --
 -- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID',
 -- 'BEHIND', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
@@ -21,7 +21,7 @@
 if has_epoch and epoch ~= ARGV[2] then return {'EPOCH ' .. epoch} end
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
 local window = ARGV[#ARGV]
-local marks = call('MGET', unpack(KEYS, 5))
+local marks = call('MGET', unpack(KEYS, 6))
 if marks[1] then return {err = 'VOID the connection was given up'} end
 
 -- Redis contains every record above whole_above, and top is the newest position. Both are read
@@ -30,9 +30,11 @@ local whole_above, top, cursor, complete
 -- stream_start and stream_end are like whole_above and top, but ignore the connection's newest ID,
 -- which would hide a deletion of the stream.
 local stream_start, stream_end
--- These variables track the writes of this call: the newest ID, the new index members, the newest
--- position of each record key, and the value of each idempotency key.
-local newest, members, by_key, by_once = nil, {}, {}, {}
+-- trimmed is the position of the trim mark, or ''.
+local trimmed
+-- These variables track the writes of this call: the newest ID, the new index members, the new fields
+-- of the cache of last IDs, the newest position of each record key, and the value of each idempotency key.
+local newest, members, fields, by_key, by_once = nil, {}, {}, {}, {}
 -- undo contains the fields of this call's entry in the undo stream (see undo.lua).
 local undo = has_epoch and {'first', ''}
 
@@ -45,12 +47,19 @@ local function read_ends()
   for i = 1, #info, 2 do
     if info[i] == 'last-generated-id' and info[i + 1] ~= '' then id = info[i + 1] end
   end
-  stream_start = later(first_position(live) or position(id), first_position(KEYS[3]))
+  trimmed = first_position(KEYS[4]) or ''
+  stream_start = later(first_position(live) or position(id), trimmed)
   stream_end = later(stream_start, position(id))
   -- Without an epoch, the server may have lost records before this connection was opened.
   local doubtful = not has_epoch and ARGV[1]
   whole_above = later(stream_start, doubtful)
   top = later(stream_end, doubtful)
+end
+
+-- is_cached_last reports whether the cache of last IDs confirms an expected position. A record that
+-- another client has trimmed does not count, because it may never have been archived.
+local function is_cached_last(key, expected)
+  return cached_through and (expected <= trimmed or whole_above < expected) and call('HGET', last_ids, key) == expected
 end
 
 -- check returns nil if a condition holds, and otherwise the reply.
@@ -62,6 +71,7 @@ local function check(key, condition)
   else
     if not cursor then cursor, complete = update() end
     if not complete then return 'BEHIND' end
+    if not by_key[key] and is_cached_last(key, condition) then return nil end
     last = by_key[key] or (call('ZREVRANGEBYLEX', index, '(' .. key .. '\1', '(' .. key .. '\0', 'LIMIT', '0', '1')[1] or ''):sub(-21)
   end
   if last <= whole_above then -- a later record may be in the archive only
@@ -109,7 +119,7 @@ local function append(records, once, known, value, key, condition, producer, ste
     or condition and check(key, condition)
   if reply then return reply end
   for n = 1, records do
-    local id = pcall_redis('XADD', live, unpack(ARGV, starts[n] + 2, starts[n + 1] - 1))
+    local id = pcall_redis('XADD', live, unpack(ARGV, starts[n] + 3, starts[n + 1] - 1))
     if type(id) ~= 'string' then return id.err end
     ids[n] = id
     written = n
@@ -136,10 +146,12 @@ local function note_keys()
   for n = 1, written do
     local key = ARGV[starts[n]]
     if key ~= '' then
-      local at, size = position(ids[n]), #members
+      local at, size = ARGV[starts[n] + 1], #members
       by_key[key] = at
       members[size + 1] = '0'
       members[size + 2] = key .. '\0' .. at
+      fields[size + 1] = key
+      fields[size + 2] = at
     end
   end
 end
@@ -158,7 +170,7 @@ end
 
 -- The script must not fail after its first write, because the caller would not learn which appends
 -- succeeded.
-local replies, i, last_key, last_word = {}, 3, 5, #ARGV - 1
+local replies, i, last_key, last_word = {}, 3, 6, #ARGV - 1
 while i < last_word do
   local key, condition, step = nil, nil, nil
   if ARGV[i] == 'IF' then
@@ -171,11 +183,11 @@ while i < last_word do
   end
   local value, records = ARGV[i], ARGV[i + 1] + 0
   starts[1] = i + 2
-  for n = 1, records do starts[n + 1] = starts[n] + 2 + ARGV[starts[n] + 1] end
+  for n = 1, records do starts[n + 1] = starts[n] + 3 + ARGV[starts[n] + 2] end
   local once, known, producer = nil, nil, nil
   if value ~= '' then
     last_key = last_key + 1
-    once, known = KEYS[last_key], marks[last_key - 4]
+    once, known = KEYS[last_key], marks[last_key - 5]
   end
   if step then
     last_key = last_key + 1
@@ -193,6 +205,9 @@ while i < last_word do
   end
   i = starts[records + 1]
 end
-if undo and newest then pcall_redis('XADD', KEYS[4], newest, unpack(undo)) end
-if complete and newest and newest ~= cursor then pcall(advance, pcall_redis, cursor, newest, members) end
+if undo and newest then pcall_redis('XADD', KEYS[5], newest, unpack(undo)) end
+if complete and newest and newest ~= cursor then
+  pcall(advance, cursor, newest, members)
+  if has_epoch then pcall(cache_last_ids, newest, fields) end -- without an archive, a trim removes records from the log
+end
 return replies

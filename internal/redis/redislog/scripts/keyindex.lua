@@ -34,9 +34,10 @@ local function key_and_size(fields)
   return key, size
 end
 
--- advance adds pairs of score and member, and moves the cursor. call is redis.call or redis.pcall.
-local function advance(call, from, to, members)
-  if type(call('ZADD', index, '0', '\0' .. to, unpack(members))) == 'number' then call('ZREM', index, '\0' .. from) end
+-- advance adds pairs of score and member, and moves the cursor.
+local function advance(from, to, members)
+  redis.call('ZADD', index, '0', '\0' .. to, unpack(members))
+  redis.call('ZREM', index, '\0' .. from)
 end
 
 -- read_cursor returns the cursor. It first drops the index if the cursor's entry has left the
@@ -51,23 +52,42 @@ local function read_cursor()
   return '0-0'
 end
 
+-- open_last_ids sets cached_through. It drops the cache of last IDs if the cache has missed entries,
+-- because they were trimmed or are already indexed. While the index is being rebuilt, the cache is
+-- ahead of the cursor.
+local function open_last_ids(cursor)
+  local id = redis.call('HGET', last_ids, '')
+  cached_through = id
+  if not id or id == cursor then return end
+  if position(id) < position(cursor) or not redis.call('XRANGE', live, id, id)[1] then drop_last_ids() end
+end
+
+-- index_page indexes the entries that follow the cursor. It returns the new cursor and their size in bytes.
+local function index_page(cursor, page)
+  local members, fields, bytes = {}, {}, 0
+  local cached = cached_through and position(cached_through)
+  for _, entry in ipairs(page) do
+    local key, size = key_and_size(entry[2])
+    local p = key and position(entry[1])
+    bytes = bytes + size + 64 * #entry[2]
+    if p and p >= '1704067200000-0000000' and p <= '3903090455551-4194303' and p:sub(15) <= '4194303' then -- a record ID
+      members[#members + 1], members[#members + 2] = '0', key .. '\0' .. p
+      if cached and cached < p then fields[#fields + 1], fields[#fields + 2] = key, p end
+    end
+  end
+  local newest = page[#page][1]
+  advance(cursor, newest, members)
+  if cached and cached < position(newest) then cache_last_ids(newest, fields) end
+  return newest, bytes
+end
+
 -- update indexes up to STEP new entries. It returns the cursor, and whether that is the newest entry.
 local function update()
   local cursor, budget, count = read_cursor(), STEP, 2
+  open_last_ids(cursor)
   while budget > 0 do
-    local page, members, bytes = redis.call('XRANGE', live, '(' .. cursor, '+', 'COUNT', count), {}, 0
-    for _, entry in ipairs(page) do
-      local key, size = key_and_size(entry[2])
-      local p = key and position(entry[1])
-      bytes = bytes + size + 64 * #entry[2]
-      if p and p >= '1704067200000-0000000' and p <= '3903090455551-4194303' and p:sub(15) <= '4194303' then -- a record ID
-        members[#members + 1], members[#members + 2] = '0', key .. '\0' .. p
-      end
-    end
-    if #page > 0 then
-      advance(redis.call, cursor, page[#page][1], members)
-      cursor = page[#page][1]
-    end
+    local page, bytes = redis.call('XRANGE', live, '(' .. cursor, '+', 'COUNT', count), 0
+    if #page > 0 then cursor, bytes = index_page(cursor, page) end
     if #page < count then return cursor, true end
     budget = budget - math.max(count, bytes / 1024)
     if count < 32 and bytes < 65536 then count = count * 4 end

@@ -1,7 +1,7 @@
 -- Shrinks the key index (see keyindex.lua). It takes a random sample of the index, and removes the
 -- elements whose records have been trimmed.
 --
--- KEYS: live stream, index
+-- KEYS: live stream, key index, last IDs
 -- Reply: 1 if it must be called again, because more than a fifth of the sample was trimmed
 if read_cursor() == '0-0' then return 0 end
 local first, sample, trimmed = first_position(live), redis.call('ZRANDMEMBER', index, '500'), {}

@@ -1,6 +1,6 @@
 -- Extends the key index by one step, and reads a page of one key's indexed records.
 --
--- KEYS: live stream, key index
+-- KEYS: live stream, key index, last IDs
 -- ARGV: key, exclusive lower position, inclusive upper position, maximum records, maximum bytes, 1
 -- for newest first, and how many records to return in full
 -- Reply: the first records as from XRANGE; the index members of the remaining records,

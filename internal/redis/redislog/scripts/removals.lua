@@ -1,6 +1,6 @@
 -- Accounts for the entries that other Redis clients have removed (see removals.go).
 --
--- KEYS: live stream, trim mark, watermark
+-- KEYS: live stream, trim mark, watermark, last IDs
 -- ARGV: the expected watermark and its entry ID, the key prefix of catch-up streams
 -- Reply: 1 if the script must be called again, or 0; the number of entries; and the two IDs that
 -- bound them
@@ -9,6 +9,7 @@ local info = to_map(redis.call('XINFO', 'STREAM', live))
 local count = uncounted(info)
 if count == 0 then return {0, 0, '0-0', '0-0'} end
 if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return NOT_READY end
+redis.call('UNLINK', KEYS[4])
 
 local oldest = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1]
 local through = later(oldest and before(oldest[1]) or info['last-generated-id'], info['max-deleted-entry-id'])

@@ -5,7 +5,7 @@
 -- the call set, and contains the key's previous value or ''. All such values begin with the entry
 -- ID of the record that set them.
 --
--- KEYS: live stream, undo, key index
+-- KEYS: live stream, undo, key index, last IDs
 -- ARGV: the entry IDs of the published watermark and of the archive's watermark
 -- Reply: 1 if the script must be called again, or 0; then, for each call whose records were
 -- deleted, the first and the last ID and their number
@@ -40,7 +40,7 @@ end
 while budget > 0 do
   local entry = redis.call('XREVRANGE', undo, '+', '(' .. published, 'COUNT', 1)[1]
   if not entry then
-    redis.call('UNLINK', undo, KEYS[3])
+    redis.call('UNLINK', undo, KEYS[3], KEYS[4])
     reply[1] = 0
     break
   end
