@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
@@ -174,6 +175,11 @@ func (g preconditionLog) AwaitRecovery(ctx context.Context) error {
 	g.stream.activity.Touch() // if ctx ends first, the actor "recovery" finishes the work
 	_, err := g.stream.recovery.Await(ctx)
 	return err
+}
+
+// DelayTrims implements [publisher.Log].
+func (g preconditionLog) DelayTrims(ctx context.Context, d time.Duration) error {
+	return g.stream.redis.DelayTrims(ctx, d)
 }
 
 // Last avoids reading records up to since when possible, because older records may be in a slow

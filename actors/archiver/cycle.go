@@ -42,6 +42,9 @@ type worker struct {
 	deferredCycles int
 	// cycle tracks the work since the last complete trim.
 	cycle cycleState
+	// skipsRetention is true if the current cycle trims only to free memory, because an append is waiting
+	// for a slow read of the archive that a trim would invalidate.
+	skipsRetention bool
 	// trimFinder determines how far to trim.
 	trimFinder trimming.Finder
 	// outage is the error of the last cycle if the archive was unavailable, and otherwise nil.
@@ -96,7 +99,7 @@ func (w *worker) tick(ctx context.Context) error {
 	if err := w.trimFinder.Outcome(); err != nil {
 		return err
 	}
-	if w.deferredCycles > 0 || w.cycle.hasBacklog {
+	if w.deferredCycles > 0 || w.cycle.hasBacklog || w.skipsRetention {
 		return activity.ErrUnfinished
 	}
 	return nil
@@ -149,6 +152,11 @@ func (w *worker) cycleUntilDone(ctx context.Context, goal evtid.ID) error {
 	if err := w.holdLease(ctx); err != nil {
 		return err
 	}
+	delayed, err := w.log.TrimsDelayed(ctx)
+	if err != nil {
+		return err
+	}
+	w.skipsRetention = delayed && goal.IsZero()
 	for {
 		more, err := w.tryCycle(ctx, !goal.IsZero())
 		if errors.Is(err, errRestartCycle) {
@@ -200,6 +208,9 @@ func (w *worker) tryCycle(ctx context.Context, force bool) (more bool, err error
 
 // findTrimPoint returns the results of [trimming.Finder.Find], which it caches during a backlog.
 func (w *worker) findTrimPoint(ctx context.Context) (through evtid.ID, more bool, err error) {
+	if w.skipsRetention {
+		return evtid.ID{}, false, nil
+	}
 	if !w.cycle.hasBacklog || !w.state.Published.Less(w.cycle.trimPoint) {
 		w.cycle.trimPoint, w.cycle.moreToTrim, err = w.trimFinder.Find(ctx, w.log, w.cfg.Keep, 1)
 	}

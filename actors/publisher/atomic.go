@@ -32,8 +32,11 @@ const (
 	slotMigrationDelay = 50 * time.Millisecond
 	// An append with IfLast fails once trims have invalidated maxStaleReads reads of the last ID,
 	// and staleReadTimeout has passed since the first of those reads.
-	maxStaleReads    = 3
+	maxStaleReads    = 5
 	staleReadTimeout = 3 * time.Second
+	// After a stale read, trims are delayed for trimDelayFactor times its duration, up to maxTrimDelay.
+	trimDelayFactor = 3
+	maxTrimDelay    = 30 * time.Second
 	// maxRecoveries is how often one append waits for a recovery before it is rejected.
 	maxRecoveries = 5
 )
@@ -45,6 +48,8 @@ type Log interface {
 	// Last returns the ID and the Source of the newest record with the append's key. If since is
 	// not zero, known is an earlier result that covers the log up to since.
 	Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error)
+	// DelayTrims suspends the periodic trims of the stream for the duration d.
+	DelayTrims(ctx context.Context, d time.Duration) error
 	// Lost reports whether the record that an idempotency key named in the given epoch is known to be
 	// missing from the log. It returns [evtlog.ErrRecovering] if that epoch has ended.
 	Lost(ctx context.Context, id evtid.ID, epoch string) (bool, error)
@@ -78,6 +83,8 @@ type atomicCall struct {
 	// appended and trimmed while the read was running.
 	staleReads     int
 	firstStaleRead time.Time
+	// readBegan is when the latest read of the key's last ID began.
+	readBegan time.Time
 }
 
 // AppendAtomic appends all records of a or none. If an earlier call used the same idempotency key,
@@ -167,14 +174,11 @@ func (c *atomicCall) awaitRecovery(ctx context.Context) error {
 func (c *atomicCall) verify(ctx context.Context) error {
 	since := c.reply.Verification.Since(c.verification)
 	if !since.IsZero() {
-		if c.staleReads == 0 {
-			c.firstStaleRead = time.Now()
+		if err := c.handleStaleRead(ctx); err != nil {
+			return rejectedError(c.p.name, err)
 		}
-		c.staleReads++
 	}
-	if c.staleReads >= maxStaleReads && time.Since(c.firstStaleRead) > staleReadTimeout {
-		return rejectedError(c.p.name, fmt.Errorf("%w: IfLast read the last ID %d times, and each read took longer than records stay in Redis; raise the retention, or check the archive", evtlog.ErrUnavailable, c.staleReads))
-	}
+	c.readBegan = time.Now()
 	last, err := c.log.Last(ctx, since, c.verification.Last)
 	if err != nil {
 		return rejectedError(c.p.name, fmt.Errorf("cannot read the last ID for IfLast: %w", err))
@@ -182,6 +186,19 @@ func (c *atomicCall) verify(ctx context.Context) error {
 	c.verification = c.reply.Verification
 	c.verification.Last = last
 	return nil
+}
+
+// handleStaleRead prepares to read the key's last ID again. It delays the periodic trims for several
+// times as long as the stale read took, because appends to other keys could otherwise invalidate every read.
+func (c *atomicCall) handleStaleRead(ctx context.Context) error {
+	if c.staleReads == 0 {
+		c.firstStaleRead = time.Now()
+	}
+	c.staleReads++
+	if c.staleReads >= maxStaleReads && time.Since(c.firstStaleRead) > staleReadTimeout {
+		return fmt.Errorf("%w: IfLast read the last ID %d times, and each read took longer than records stay in Redis; raise the retention or the memory limit, or check the archive", evtlog.ErrUnavailable, c.staleReads)
+	}
+	return c.log.DelayTrims(ctx, min(trimDelayFactor*time.Since(c.readBegan), maxTrimDelay))
 }
 
 // checkAtomic validates the records, and returns the bytes that the queue charges for them.

@@ -10,6 +10,9 @@ import (
 // RecoveryLease names the lease that a process holds while it recovers or deletes a stream.
 const RecoveryLease = "recovery"
 
+// trimDelayLease names the lease of [Log.DelayTrims], which all processes share.
+const trimDelayLease = "delaytrims"
+
 // leaseGrace is how long a cancelled request for a lease still waits for its reply.
 const leaseGrace = time.Second
 
@@ -57,3 +60,13 @@ func (l *Log) ReleaseLease(ctx context.Context, name, owner string) error {
 func (l *Log) Leased(ctx context.Context, name string) (bool, error) {
 	return query(ctx, l, "check lease "+name, command{"EXISTS", LeaseKey(l.stream, name)}, redis.Bool)
 }
+
+// DelayTrims asks the archiver, in whichever process it runs, to skip its periodic trims for the
+// duration d. It replaces any earlier request.
+func (l *Log) DelayTrims(ctx context.Context, d time.Duration) error {
+	_, err := l.AcquireLease(ctx, trimDelayLease, "any", d)
+	return err
+}
+
+// TrimsDelayed reports whether a call of [Log.DelayTrims] is in effect.
+func (l *Log) TrimsDelayed(ctx context.Context) (bool, error) { return l.Leased(ctx, trimDelayLease) }
