@@ -87,9 +87,9 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func()
 	return started[0], nil
 }
 
-func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
-	precondition := evtlog.Precondition{IfLast: &last, IdempotencyKey: requestID}
-	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, Records: records, AnyRecords: true}
+func (l *entityLog) Append(ctx context.Context, key string, last entitylog.LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
+	precondition := evtlog.Precondition{IfLast: &last.ID, IdempotencyKey: requestID}
+	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, EmptyThrough: last.EmptyThrough, Records: records, AnyRecords: true}
 	result, err := l.stream.sendAtomic(ctx, a)
 	return result.ID, result.Duplicate, err
 }
@@ -101,7 +101,7 @@ func (l *entityLog) FindRequest(ctx context.Context, key, requestID string) (fou
 		return false, evtlog.ID{}, err
 	}
 	record := evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}
-	_, found, err = l.Append(ctx, key, evtid.Max, requestID, []evtlog.Record{record})
+	_, found, err = l.Append(ctx, key, entitylog.LastRecord{ID: evtid.Max}, requestID, []evtlog.Record{record})
 	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
 		return false, conflict.Last, nil
 	}
@@ -126,6 +126,13 @@ func (l *entityLog) Last(ctx context.Context, key string) (evtlog.ID, error) {
 		return evtlog.ID{}, err
 	}
 	return lastID(ctx, l.stream.reader.ReadKey, key)
+}
+
+func (l *entityLog) CommittedEnd(ctx context.Context) (evtlog.ID, error) {
+	if l.stream.cfg.Durability != Commit {
+		return evtlog.ID{}, nil
+	}
+	return l.stream.reader.Watermark(ctx)
 }
 
 func (l *entityLog) Sync(ctx context.Context) (epoch string, err error) {

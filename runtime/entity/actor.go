@@ -171,7 +171,7 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E], requestID string) (d
 	}
 	h := e.history
 	d.markDeadline()
-	_, duplicate, err = e.log.Append(t.ctx, h.key, h.last, requestID, d.records)
+	_, duplicate, err = e.log.Append(t.ctx, h.key, h.lastRecord(), requestID, d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
 		e.queues.endWrite(t)
 		return false, errStale

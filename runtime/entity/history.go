@@ -77,8 +77,10 @@ type history[S, E any] struct {
 	key string
 	version[S]
 
-	// caughtUp is true if the latest replay reached the end of the log.
+	// caughtUp is true if the latest replay reached the end of the log or of the archive.
 	caughtUp bool
+	// emptyThrough is a watermark up to which the key is known to have no record, or zero.
+	emptyThrough evtlog.ID
 	// replayEpoch is the epoch in which an unfinished catchUp has applied records, or nil.
 	replayEpoch *string
 	// checkedRemovals is the stream's expiry and erasure progress when the first record was last
@@ -118,7 +120,36 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 	if h.caughtUp {
 		return false, nil
 	}
-	return true, h.catchUp(ctx)
+	return h.load(ctx)
+}
+
+// load replays the key's records. With Commit, it reads only the archive, which contains every
+// acknowledged record. The state is then not fresh, and the next append or check finds any newer record.
+func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
+	end, err := h.log.CommittedEnd(ctx)
+	if err != nil {
+		return false, err
+	}
+	mayHaveUnarchived := h.replayEpoch != nil || end.Less(h.last)
+	if end.IsZero() || mayHaveUnarchived {
+		return true, h.catchUp(ctx)
+	}
+	if err := h.replayOrRebuild(ctx, end); err != nil {
+		return false, err
+	}
+	h.caughtUp = true
+	if h.count == 0 {
+		h.emptyThrough = end
+	}
+	return false, nil
+}
+
+// lastRecord returns the precondition for appending to the state.
+func (h *history[S, E]) lastRecord() entitylog.LastRecord {
+	if h.count == 0 {
+		return entitylog.LastRecord{EmptyThrough: h.emptyThrough}
+	}
+	return entitylog.LastRecord{ID: h.last}
 }
 
 // mayBeRemoved reports whether the record ID may have been erased, expired or trimmed between the
@@ -169,17 +200,18 @@ func (h *history[S, E]) catchUp(ctx context.Context) error {
 			return nil
 		}
 		h.replayEpoch = &epoch
-		if err := h.replayOrRebuild(ctx); err != nil {
+		if err := h.replayOrRebuild(ctx, evtlog.ID{}); err != nil {
 			return err
 		}
 	}
 }
 
-func (h *history[S, E]) replayOrRebuild(ctx context.Context) error {
-	err := h.replay(ctx)
+// replayOrRebuild applies the records up to the ID to, or up to the end of the log if to is zero.
+func (h *history[S, E]) replayOrRebuild(ctx context.Context, to evtlog.ID) error {
+	err := h.replay(ctx, to)
 	if errors.Is(err, errLastRecordMissing) {
 		h.discardState()
-		err = h.replay(ctx)
+		err = h.replay(ctx, to)
 	}
 	if err == nil && h.endsUnnumbered {
 		// The presence of an entity's event proves that all earlier events are present too. A plain append
@@ -190,17 +222,17 @@ func (h *history[S, E]) replayOrRebuild(ctx context.Context) error {
 	return err
 }
 
-func (h *history[S, E]) replay(ctx context.Context) error {
+func (h *history[S, E]) replay(ctx context.Context, to evtlog.ID) error {
 	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero()}
 	after := h.last.Prev()
 	if h.last.IsZero() {
 		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
 	}
-	err := h.read(ctx, evtlog.Window{After: after}, r.add)
+	err := h.read(ctx, evtlog.Window{After: after, To: to}, r.add)
 	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
 		r.gap = gap // later sequence numbers reveal whether the gap contained records of this key
 		h.removedThrough = evtid.Later(h.removedThrough, gap.To)
-		err = h.read(ctx, evtlog.Window{After: gap.To}, r.add)
+		err = h.read(ctx, evtlog.Window{After: gap.To, To: to}, r.add)
 	}
 	if !r.unverifiedID.IsZero() {
 		h.discardState()

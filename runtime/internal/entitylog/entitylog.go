@@ -38,7 +38,7 @@ type Log interface {
 	// contain the key field, and Append sets their IDs. After an error, the caller must not use them.
 	// requestID is an optional idempotency key. If it was used before, the append is a duplicate even
 	// if its records differ.
-	Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error)
+	Append(ctx context.Context, key string, last LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error)
 	// FindRequest reports whether requestID was used before, without writing anything. If it was
 	// not, last is the ID of the key's newest record. FindRequest waits for the earlier appends of
 	// this process.
@@ -57,6 +57,9 @@ type Log interface {
 	// nothing and returns "".
 	Sync(ctx context.Context) (epoch string, err error)
 
+	// CommittedEnd returns the archive's watermark if the stream uses Commit, and otherwise the zero ID.
+	// A Read up to that ID does not use Redis, and no recovery can undo its records.
+	CommittedEnd(ctx context.Context) (evtlog.ID, error)
 	// Last returns the newest ID of a key, or the zero ID.
 	Last(ctx context.Context, key string) (evtlog.ID, error)
 	// Read returns the records of a key in a window.
@@ -69,6 +72,15 @@ type Log interface {
 	Removals(ctx context.Context) (Removals, error)
 
 	Snapshots
+}
+
+// LastRecord identifies the record that an append expects to be the newest of its key.
+type LastRecord struct {
+	// ID is zero for a new key.
+	ID evtlog.ID
+	// EmptyThrough is optional. For a new key, it is a result of CommittedEnd up to which the caller has
+	// found no record, so that the append need not search the archive again.
+	EmptyThrough evtlog.ID
 }
 
 // Wake makes an entity fire its overdue deadlines. It returns the entity's next deadline in Unix
