@@ -187,11 +187,13 @@ func (s *Stream) unconfirmedError(ctx context.Context, id evtid.ID, result error
 // caller sends it again at intervals.
 
 // requestArchiving asks the archiver to run immediately, even if it is in another process.
-func (s *Stream) requestArchiving(ctx context.Context) {
+func (s *Stream) requestArchiving(ctx context.Context) (isLocal bool) {
 	s.archiveSoon()
-	if !s.archiver.Active() {
-		_ = s.redis.RequestArchiving(ctx)
+	if s.archiver.Active() {
+		return true
 	}
+	_ = s.redis.RequestArchiving(ctx)
+	return false
 }
 
 // archiveSoon wakes this process's archiver. A dead-letter stream can have an archiver although it

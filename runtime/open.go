@@ -95,12 +95,12 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	s.recovery = s.newRecoverer(source)
 	s.reader = logreader.New(cfg.Name, redis, s.recovery, cfg.Archive)
 	if cfg.Archive != nil {
+		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: s.firstUpload.Observer(rt.cfg.Observer), OnPublish: func() { s.positions.Notify() },
-			Memory: s.archiverBudget(),
+			Memory: s.archiverBudget(), OnStored: s.waiters.Confirm,
 		}, redis, cfg.Archive, s.recovery)
-		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 	}
 	return s
 }

@@ -100,6 +100,9 @@ func (w *worker) archiveBatch(ctx context.Context, batch redislog.Batch) error {
 	if watermark != last {
 		return errRestartCycle
 	}
+	if w.cfg.OnStored != nil {
+		w.cfg.OnStored(batch.Records)
+	}
 	if w.cfg.Memory != nil {
 		w.cfg.Memory.NoteProgress()
 	}

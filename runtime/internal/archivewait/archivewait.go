@@ -1,9 +1,9 @@
 // Package archivewait lets callers wait until specific records have been archived.
 //
 // Comparing an ID with the watermark (the newest archived ID) is not enough, because the watermark
-// can advance past a record that Redis lost before it was archived. This package therefore reads
-// each record back from the archive. A read decompresses a whole block, so callers that wait for
-// nearby IDs share one reader.
+// can advance past a record that Redis lost before it was archived. If the archiver runs in this
+// process, it confirms the records that it has stored. All other records are read back from the
+// archive. A read decompresses a whole block, so callers that wait for nearby IDs share one reader.
 package archivewait
 
 import (
@@ -22,17 +22,24 @@ import (
 // The reader has to read all records in between.
 const maxDistance = time.Second
 
+// confirmationTimeout is how long a reader waits for [Waiters.Confirm] before it reads the archive. A
+// record can reach the archive without a confirmation, for example if another process takes over.
+const confirmationTimeout = 50 * time.Millisecond
+
 // Waiters tracks the callers that wait for records of one stream. Set the exported fields before
 // the first use. Waiters is safe for concurrent use, and runs goroutines only while callers are
 // waiting.
 type Waiters struct {
 	Archive archive.Archive
 	Stream  evtlog.StreamName
-	// Request asks the archiver to run immediately. It is called before each read.
-	Request func(context.Context)
+	// Request asks the archiver to run immediately. It is called before each wait, and reports whether
+	// the archiver runs in this process.
+	Request func(context.Context) (isLocal bool)
 
 	mu      sync.Mutex
 	readers []*reader
+	// confirmedThrough is the newest ID that was passed to Confirm, or zero.
+	confirmedThrough evtid.ID
 }
 
 // Ticket represents the wait for one record.
@@ -59,6 +66,8 @@ type reader struct {
 	position evtid.ID
 	tickets  []*Ticket // ascending
 	stop     context.CancelFunc
+	// confirmations receives a signal after each call of Confirm.
+	confirmations chan struct{}
 }
 
 func (r *reader) accepts(id evtid.ID) bool {
@@ -86,7 +95,7 @@ func (w *Waiters) readerFor(id evtid.ID) *reader {
 		}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	r := &reader{position: id, stop: stop}
+	r := &reader{position: id, stop: stop, confirmations: make(chan struct{}, 1)}
 	w.readers = append(w.readers, r)
 	go w.run(ctx, r)
 	return r
@@ -106,6 +115,47 @@ func (w *Waiters) Cancel(tickets ...*Ticket) {
 	}
 }
 
+// Confirm completes the tickets for records that this process has just stored in the archive. The
+// records must be in ascending order, and there must be at least one.
+func (w *Waiters) Confirm(records []evtlog.Record) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.confirmedThrough = records[len(records)-1].ID
+	for _, r := range slices.Clone(w.readers) {
+		r.confirm(records)
+		w.stopIfUnused(r)
+	}
+}
+
+// confirm completes and removes the tickets for the records. Only a read can fail a ticket.
+func (r *reader) confirm(records []evtlog.Record) {
+	waiting := r.tickets[:0]
+	for _, t := range r.tickets {
+		_, stored := slices.BinarySearchFunc(records, t.ID, func(record evtlog.Record, id evtid.ID) int { return record.ID.Compare(id) })
+		if stored {
+			close(t.done)
+		} else {
+			waiting = append(waiting, t)
+		}
+	}
+	r.tickets = waiting
+	select {
+	case r.confirmations <- struct{}{}:
+	default:
+	}
+}
+
+// awaitConfirmation returns false if [Waiters.Confirm] is not called in time.
+func (r *reader) awaitConfirmation(ctx context.Context) bool {
+	select {
+	case <-r.confirmations:
+	case <-ctx.Done(): // no ticket is left
+	case <-time.After(confirmationTimeout):
+		return false
+	}
+	return true
+}
+
 func (w *Waiters) stopIfUnused(r *reader) {
 	if len(r.tickets) == 0 {
 		r.stop()
@@ -113,29 +163,37 @@ func (w *Waiters) stopIfUnused(r *reader) {
 	}
 }
 
-// run reads until r has no tickets.
+// run waits and reads until r has no tickets.
 func (w *Waiters) run(ctx context.Context, r *reader) {
 	for {
-		first, ok := w.beginRead(r)
+		first, isNew, ok := w.beginRead(r)
 		if !ok {
 			return
 		}
-		w.Request(ctx)
+		isLocal := w.Request(ctx)
+		if isLocal && isNew {
+			confirmed := r.awaitConfirmation(ctx)
+			if confirmed {
+				continue
+			}
+		}
 		if err := w.read(ctx, r, first); err != nil {
 			w.completeThrough(r, evtid.Max, err)
 		}
 	}
 }
 
-// beginRead moves r to its lowest ticket, and returns that ID. ok is false if r has no tickets.
-func (w *Waiters) beginRead(r *reader) (first evtid.ID, ok bool) {
+// beginRead moves r to its lowest ticket, and returns that ID. isNew is true if the ID follows the last
+// confirmed batch, so that a later batch should contain it. ok is false if r has no tickets.
+func (w *Waiters) beginRead(r *reader) (first evtid.ID, isNew, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(r.tickets) == 0 {
-		return first, false
+		return first, false, false
 	}
 	r.position = r.tickets[0].ID
-	return r.position, true
+	isNew = !w.confirmedThrough.IsZero() && w.confirmedThrough.Less(r.position)
+	return r.position, isNew, true
 }
 
 // read waits until the watermark has reached first, and then completes the tickets up to the

@@ -29,9 +29,14 @@ func withFixture(t *testing.T, test func(w *fixture)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{t: t, store: archivetest.NewMemory()}
-		w.Waiters = &Waiters{Archive: w.store, Stream: stream, Request: func(context.Context) { w.reads.Add(1) }}
+		w.Waiters = &Waiters{Archive: w.store, Stream: stream, Request: w.request}
 		test(w)
 	})
+}
+
+func (w *fixture) request(context.Context) (isLocal bool) {
+	w.reads.Add(1)
+	return true
 }
 
 // id returns the ID of a millisecond.
@@ -152,5 +157,47 @@ func TestReadErrorIsReturnedToWaiters(t *testing.T) {
 		})
 		w.archive(1, 2)
 		w.want(tickets, errUnavailable, errUnavailable)
+	})
+}
+
+func (w *fixture) confirm(ms ...int) {
+	var records []evtlog.Record
+	for _, n := range ms {
+		records = append(records, evtlog.Record{ID: id(n)})
+	}
+	w.Confirm(records)
+	synctest.Wait()
+}
+
+func TestConfirmedRecordsNeedNoRead(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.Archive = nil
+		w.confirm(1)
+		tickets := w.add(2, 3, 4)
+		w.confirm(2, 3)
+		w.want(tickets, nil, nil, errWaiting)
+		w.confirm(4)
+		w.want(tickets, nil, nil, nil)
+	})
+}
+
+func TestConfirmationDoesNotCoverARecordThatItSkips(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.confirm(1)
+		tickets := w.add(2, 3, 4)
+		w.archive(2, 4)
+		w.confirm(2, 4)
+		w.want(tickets, nil, evtlog.ErrNotArchived, nil)
+		w.want(w.add(2), nil)
+	})
+}
+
+func TestRecordThatAnotherProcessArchivesIsReadBack(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.confirm(1)
+		tickets := w.add(2)
+		w.archive(2)
+		<-tickets[0].Done()
+		w.want(tickets, nil)
 	})
 }
