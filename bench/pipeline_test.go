@@ -4,12 +4,14 @@ import (
 	"io"
 	"testing"
 
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // measureOnce runs m in a new environment.
 func measureOnce(t *testing.T, m measurement) sample {
 	t.Helper()
+	tools.Test(t) // redis-cli and redis-benchmark
 	e, err := newEnv(t.Context(), options{}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
