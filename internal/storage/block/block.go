@@ -142,13 +142,14 @@ func nextAppend(prev evtid.ID, records []evtlog.Record) (count, bytes int) {
 
 func encodeBlock(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Block {
 	b := Block{Stream: stream, Prev: prev, Last: lastID(records), Count: len(records)}
+	var keys keyList
 	if slices.ContainsFunc(records, hasKey) {
 		b.form = formKeyed
+		keys = newKeyList(len(records))
 	}
 	buf := getBuffer()
 	defer buf.release()
 	body := buf[:0]
-	var keys keyList
 	for i := range records {
 		start := len(body)
 		body = appendRecord(body, &records[i])

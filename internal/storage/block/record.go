@@ -229,7 +229,7 @@ func (b Block) Keys() ([]KeySpan, error) {
 	if b.form&formKeyed == 0 || b.keys != nil {
 		return b.keys, nil
 	}
-	var keys keyList
+	keys := newKeyList(b.Count)
 	err := b.scan(func(id evtid.ID, record []byte) bool {
 		keys.add(id, record)
 		return true
@@ -237,12 +237,18 @@ func (b Block) Keys() ([]KeySpan, error) {
 	return keys.spans, err
 }
 
-// keyList builds the result of [Block.Keys] from records in ascending order. The zero value is
-// ready to use.
+// keyList builds the result of [Block.Keys] from records in ascending order.
 type keyList struct {
 	spans []KeySpan
 	// index maps a hash to its position in spans.
 	index map[KeyHash]int
+}
+
+// newKeyList returns an empty list for the given number of records.
+func newKeyList(records int) keyList {
+	const maxExpectedKeys = 128 // the records of a large block often share their keys
+	n := min(records, maxExpectedKeys)
+	return keyList{spans: make([]KeySpan, 0, n), index: make(map[KeyHash]int, n)}
 }
 
 // add extends the span of the encoded record's key. It ignores a record without a key.
@@ -255,9 +261,6 @@ func (l *keyList) add(id evtid.ID, record []byte) {
 	if i, seen := l.index[hash]; seen {
 		l.spans[i].Last = id
 		return
-	}
-	if l.index == nil {
-		l.index = map[KeyHash]int{}
 	}
 	l.index[hash] = len(l.spans)
 	l.spans = append(l.spans, KeySpan{hash, archive.Span{First: id, Last: id}})
