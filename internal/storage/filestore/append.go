@@ -270,9 +270,8 @@ func (a *applier) save() error {
 // apply applies the next entry. added is true if the entry is a block or drop that changed the
 // archive.
 func (a *applier) apply(e Entry) (res Result, added bool, err error) {
-	chains := tableOf(a.tx, bucketChains)
 	for at := (a.state.Sequence/ChainInterval + 1) * ChainInterval; at < e.Sequence; at += ChainInterval {
-		if err := chains.Put(sequenceKey(at), bytes.Clone(a.state.Chain[:])); err != nil {
+		if err := a.saveChain(at); err != nil {
 			return res, false, err
 		}
 	}
@@ -290,9 +289,14 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	}
 	a.state.Sequence, a.state.Term = e.Sequence, e.Term
 	if e.Sequence%ChainInterval == 0 {
-		err = chains.Put(sequenceKey(e.Sequence), bytes.Clone(a.state.Chain[:]))
+		err = a.saveChain(e.Sequence)
 	}
 	return res, added, err
+}
+
+// saveChain stores the current hash chain as the checkpoint at sequence.
+func (a *applier) saveChain(sequence uint64) error {
+	return tableOf(a.tx, bucketChains).Put(sequenceKey(sequence), a.state.Chain[:])
 }
 
 // applyBlock indexes a block if its Prev equals the stream's watermark. Otherwise it reports the

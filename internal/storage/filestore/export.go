@@ -138,7 +138,7 @@ func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
 		err := e.store.view(func(tx *bbolt.Tx) error {
 			x := keyIndexOf(tx, s.Name)
 			end = x.runFrom(after + 1).end
-			postings, _ = x.load(after, end)
+			postings, _ = x.load(nil, after, end)
 			return nil
 		})
 		if err != nil {

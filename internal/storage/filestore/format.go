@@ -24,7 +24,12 @@ var (
 	bucketUnindexed = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState     = []byte("state")  // the keys below
 
-	// buckets lists all buckets in the order in which a snapshot contains them.
+	// The staging buckets hold the newest rows of three of those buckets. See rowSet.
+	bucketStagedLog   = []byte("log.new")
+	bucketStagedIndex = []byte("index.new")
+	bucketStagedKeys  = []byte("places.new")
+
+	// buckets lists the main buckets in the order in which a snapshot contains them.
 	buckets = [][]byte{bucketState, bucketFloors, bucketKeys, bucketLog, bucketUnindexed, bucketChains, bucketIndex}
 
 	keyLastCollected = []byte("cut") // highest sequence that was garbage-collected
@@ -35,7 +40,9 @@ var (
 	keyMember        = []byte("member")  // id, checksum
 	keyLabel         = []byte("label")   // text, checksum
 
-	format = []byte("EVTVOL\x00\x06")
+	format = []byte("EVTVOL\x00\x07")
+	// formatWithoutStaging is the previous version, which differs only in having no staging buckets.
+	formatWithoutStaging = []byte("EVTVOL\x00\x06")
 )
 
 const (

@@ -50,7 +50,7 @@ func TestConformanceWithDroppedRecords(t *testing.T) {
 func TestGCDeletesOnlyObsoleteEntries(t *testing.T) {
 	t.Parallel()
 	ctx, store := t.Context(), open(t)
-	store.runSizes.row = 1 // each key gets a run of its own
+	store.runSizes.newest = 1 // each key gets a run of its own
 	collect := func(when string, before time.Time, blocks, keys int) {
 		t.Helper()
 		must(t, store.CollectGarbage(ctx, before))
@@ -119,10 +119,11 @@ func TestGCStopsAtDamage(t *testing.T) {
 		appendNoise(t, store, 1, 3)
 		must(t, store.Drop(t.Context(), feed, archive.Floor{Deleted: id(1)}))
 		must(t, store.update(func(tx *bbolt.Tx) error {
-			k, b := tx.Bucket([]byte(name)).Cursor().Seek([]byte(feed))
-			b = bytes.Clone(b)
+			c := tableOf(tx, []byte(name)).Cursor()
+			c.Seek([]byte(feed))
+			b := bytes.Clone(c.row.stored)
 			b[at] ^= 2
-			return tx.Bucket([]byte(name)).Put(k, b)
+			return c.row.bucket.Put(c.row.key, b)
 		}))
 		wantError(t, name, store.CollectGarbage(t.Context(), endOfTime), archive.ErrCorrupt)
 		_, err := store.Entry(3)

@@ -30,14 +30,19 @@ import (
 // runSizes holds the tuning thresholds of the index, counted in postings. They are not part of the
 // file format.
 type runSizes struct {
-	// row is the capacity of a row. The newest run absorbs new postings until it reaches this size.
+	// row is the capacity of a row.
 	row int
-	// small and large define two merge levels. The newest runs that are each below a level are
-	// merged as soon as their combined size reaches that level.
-	small, large int
+	// newest is the size up to which the newest run absorbs new postings. Each append rewrites such
+	// a run.
+	newest int
+	// levels holds the merge levels in ascending order. The newest runs that are each below a level
+	// are merged as soon as their combined size reaches that level.
+	levels []int
 }
 
-func defaultRunSizes() runSizes { return runSizes{row: 128, small: 2 << 10, large: 64 << 10} }
+func defaultRunSizes() runSizes {
+	return runSizes{row: 64, newest: 24, levels: []int{128, 1 << 10, 8 << 10, 64 << 10}}
+}
 
 // lastRowHash replaces the hash in the key of a run's last row. It sorts after every real hash, so
 // a seek never leaves the run.
@@ -195,14 +200,15 @@ func (x keyIndex) backward(hash block.KeyHash, after, to uint64) iter.Seq[postin
 	}
 }
 
-// load reads the run that ends at end. It returns the run's postings, clipped to the IDs above
-// after, and the bbolt keys of its rows.
-func (x keyIndex) load(after, end uint64) (postings []posting, keys [][]byte) {
+// load reads the run that ends at end, and appends its postings, clipped to the IDs above after. It
+// also returns the bbolt keys of the run's rows.
+func (x keyIndex) load(postings []posting, after, end uint64) (_ []posting, keys [][]byte) {
+	start := len(postings)
 	for k, b := x.cursor.Seek(x.key(end, 0, 0)); bytes.HasPrefix(k, x.prefix) && runEnd(k) == end; k, b = x.cursor.Next() {
 		postings = x.decode(postings, end, k, b, 0, lastRowHash)
 		keys = append(keys, bytes.Clone(k))
 	}
-	return postingsWithin(postings, after, end), keys
+	return appendWithin(postings[:start], postings[start:], after, end), keys
 }
 
 // add adds postings, given in any order. It is idempotent, because a snapshot can already contain
@@ -210,45 +216,47 @@ func (x keyIndex) load(after, end uint64) (postings []posting, keys [][]byte) {
 func (x keyIndex) add(postings []posting, sizes runSizes) error {
 	x.rows.fillPages()
 	newest := x.runBelow(math.MaxUint64)
-	if err := x.insert(postingsWithin(postings, 0, newest.end), sizes); err != nil {
-		return err
+	if older := postingsWithin(postings, 0, newest.end); len(older) > 0 {
+		if err := x.insert(older, sizes); err != nil {
+			return err
+		}
+		newest = x.runBelow(math.MaxUint64)
 	}
-	return x.extend(postingsWithin(postings, newest.end, math.MaxUint64), sizes)
+	return x.extend(newest, postingsWithin(postings, newest.end, math.MaxUint64), sizes)
 }
 
-// extend adds postings that lie above all runs.
-func (x keyIndex) extend(postings []posting, sizes runSizes) error {
+// extend adds postings that lie above the newest run.
+func (x keyIndex) extend(newest sortedRun, postings []posting, sizes runSizes) error {
 	if len(postings) == 0 {
 		return nil
 	}
 	end := slices.Max(lastIDs(postings))
-	for _, r := range x.runsToMerge(len(postings), sizes) {
-		older, err := x.remove(r.end)
+	for _, r := range x.runsToMerge(newest, len(postings), sizes) {
+		var err error
+		postings, err = x.remove(postings, r)
 		if err != nil {
 			return err
 		}
-		postings = append(postings, older...)
 	}
 	return x.write(end, postings, sizes)
 }
 
 // runsToMerge returns the existing runs that should be merged with the given number of new
 // postings, newest first.
-func (x keyIndex) runsToMerge(added int, sizes runSizes) []sortedRun {
-	newest := x.runBelow(math.MaxUint64)
+func (x keyIndex) runsToMerge(newest sortedRun, added int, sizes runSizes) []sortedRun {
 	var merged []sortedRun
 	mergedSize := added
-	if newest.end != 0 && newest.size < sizes.row {
+	if newest.end != 0 && newest.size < sizes.newest {
 		merged = []sortedRun{newest}
 		mergedSize += newest.size
 	}
-	if mergedSize < sizes.row {
+	if mergedSize < sizes.newest {
 		return merged
 	}
 	var runs []sortedRun
 	next := newest
 	total := added
-	for _, limit := range []int{sizes.small, sizes.large} {
+	for _, limit := range sizes.levels {
 		for ; next.end != 0 && next.size < limit; next = x.runBelow(next.end) {
 			runs = append(runs, next)
 			total += next.size
@@ -270,16 +278,15 @@ func (x keyIndex) insert(postings []posting, sizes runSizes) error {
 		for _, p := range postings {
 			lowest = min(lowest, p.first)
 		}
-		end := x.runFrom(lowest).end
-		all, err := x.remove(end)
+		r := x.runFrom(lowest)
+		all, err := x.remove(postingsWithin(postings, 0, r.end), r)
 		if err != nil {
 			return err
 		}
-		all = append(all, postingsWithin(postings, 0, end)...)
-		if err := x.writeOrSplit(end, all, sizes); err != nil {
+		if err := x.writeOrSplit(r.end, all, sizes); err != nil {
 			return err
 		}
-		postings = postingsWithin(postings, end, math.MaxUint64)
+		postings = postingsWithin(postings, r.end, math.MaxUint64)
 	}
 	return nil
 }
@@ -292,9 +299,9 @@ func (x keyIndex) covers(p posting) bool {
 	return false
 }
 
-// remove deletes the run that ends at end, and returns its postings.
-func (x keyIndex) remove(end uint64) ([]posting, error) {
-	postings, keys := x.load(x.runBelow(end).end, end)
+// remove deletes a run, and appends its postings to postings.
+func (x keyIndex) remove(postings []posting, r sortedRun) ([]posting, error) {
+	postings, keys := x.load(slices.Grow(postings, r.size), x.runBelow(r.end).end, r.end)
 	for _, k := range keys {
 		if err := x.rows.Delete(k); err != nil {
 			return nil, err
@@ -305,7 +312,7 @@ func (x keyIndex) remove(end uint64) ([]posting, error) {
 
 // writeOrSplit is like write, but splits an oversized run in two at its median ID.
 func (x keyIndex) writeOrSplit(end uint64, postings []posting, sizes runSizes) error {
-	if len(postings) <= 2*sizes.large {
+	if len(postings) <= 2*slices.Max(sizes.levels) {
 		return x.write(end, postings, sizes)
 	}
 	ids := lastIDs(postings)
@@ -324,8 +331,11 @@ func (x keyIndex) writeOrSplit(end uint64, postings []posting, sizes runSizes) e
 func (x keyIndex) write(end uint64, postings []posting, sizes runSizes) error {
 	postings = sortPostings(postings)
 	size := uint64(len(postings))
+	value := make([]byte, 0, 256)
 	put := func(k []byte, row []posting) error {
-		return x.rows.Put(k, withChecksum(k, appendPostings(binary.AppendUvarint(nil, size), end, row)))
+		value = binary.AppendUvarint(value[:0], size)
+		value = appendPostings(value, end, row)
+		return x.rows.Put(k, withChecksum(k, value))
 	}
 	for ; len(postings) > sizes.row; postings = postings[sizes.row:] {
 		last := postings[sizes.row-1]

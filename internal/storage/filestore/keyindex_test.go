@@ -23,7 +23,7 @@ import (
 )
 
 // tinyRuns lets a few records fill rows and trigger merges and splits.
-var tinyRuns = runSizes{row: 3, small: 12, large: 40}
+var tinyRuns = runSizes{row: 3, newest: 3, levels: []int{12, 40}}
 
 // keyModel applies random operations to a Store, and tracks what reads by key must return.
 type keyModel struct {

@@ -37,7 +37,12 @@ func (p posting) within(after, to uint64) (_ posting, ok bool) {
 }
 
 // postingsWithin returns a copy of the parts of postings with after < id <= to.
-func postingsWithin(postings []posting, after, to uint64) (parts []posting) {
+func postingsWithin(postings []posting, after, to uint64) []posting {
+	return appendWithin(make([]posting, 0, len(postings)), postings, after, to)
+}
+
+// appendWithin appends the result of postingsWithin to parts.
+func appendWithin(parts, postings []posting, after, to uint64) []posting {
 	for _, p := range postings {
 		if part, ok := p.within(after, to); ok {
 			parts = append(parts, part)

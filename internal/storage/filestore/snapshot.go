@@ -160,7 +160,11 @@ func (store *Store) loadSnapshot(r io.Reader) error {
 			return err
 		}
 	}
-	return store.view(store.load)
+	if err := store.view(store.load); err != nil {
+		return err
+	}
+	// The new file has the current format, even if the rows came from an older file.
+	return store.update(putFormat)
 }
 
 func loadRows(tx *bbolt.Tx, r io.Reader) (more bool, err error) {

@@ -21,27 +21,37 @@ import (
 // predecessor.
 var headKey = []byte{0}
 
-// A table wraps a bbolt bucket for one transaction, and maintains and verifies the links of its
-// rows.
+// A table wraps a rowSet for one transaction, and maintains and verifies the links of its rows.
 type table struct {
-	name   []byte
-	bucket *bbolt.Bucket
+	name []byte
+	rows rowSet
 }
 
 func tableOf(tx *bbolt.Tx, name []byte) table {
-	t := table{name: name, bucket: tx.Bucket(name)}
-	if t.bucket == nil {
+	t := table{name: name, rows: rowSetOf(tx, name)}
+	if t.rows.main == nil {
 		t.fail(headKey)
 	}
 	return t
 }
 
 func createTable(tx *bbolt.Tx, name []byte) error {
+	if staging := stagingName(name); staging != nil {
+		if _, err := tx.CreateBucket(staging); err != nil {
+			return err
+		}
+	}
 	bucket, err := tx.CreateBucket(name)
 	if err != nil {
 		return err
 	}
-	return table{name: name, bucket: bucket}.store(headKey, nil, nil)
+	// The padding keeps the bucket out of the root page, which is reserved for the buckets that every
+	// append changes. Once bbolt has split that page, every transaction writes two more pages.
+	var padding []byte
+	if !bytes.Equal(name, bucketState) {
+		padding = make([]byte, maxInlineBytes(tx.DB().Info().PageSize))
+	}
+	return bucket.Put(headKey, table{name: name}.withLink(headKey, padding, nil))
 }
 
 func (t table) fail(near []byte) {
@@ -61,14 +71,23 @@ func (t table) link(key, value, next []byte) uint32 {
 	return sum
 }
 
-func (t table) store(key, value, next []byte) error {
+// withLink returns a copy of value, followed by the row's link.
+func (t table) withLink(key, value, next []byte) []byte {
 	stored := append(make([]byte, 0, len(value)+crcSize), value...)
-	return t.bucket.Put(key, binary.BigEndian.AppendUint32(stored, t.link(key, value, next)))
+	return binary.BigEndian.AppendUint32(stored, t.link(key, value, next))
+}
+
+// replace changes the value and the link of an existing row.
+func (t table) replace(row storedRow, value, next []byte) error {
+	if !row.isFound() {
+		t.fail(row.key)
+	}
+	return row.bucket.Put(row.key, t.withLink(row.key, value, next))
 }
 
 // fillPages makes bbolt fill pages almost completely, which saves space when rows are added in key
 // order.
-func (t table) fillPages() { t.bucket.FillPercent = 0.95 }
+func (t table) fillPages() { t.rows.main.FillPercent = 0.95 }
 
 // Get returns the value of a key, or nil if the table has no such row.
 func (t table) Get(key []byte) []byte {
@@ -83,32 +102,32 @@ func (t table) Get(key []byte) []byte {
 func (t table) Put(key, value []byte) error {
 	c := t.Cursor()
 	below, belowValue := c.Below(key)
-	if bytes.Equal(c.nextKey, key) {
+	if bytes.Equal(c.next.key, key) {
 		c.Next()
-		c.checkSearch()
-		return t.store(key, value, c.nextKey)
+		return t.replace(c.row, value, c.next.key)
 	}
-	c.checkSearch()
-	if err := t.store(below, belowValue, key); err != nil {
+	if err := t.replace(c.row, belowValue, key); err != nil {
 		return err
 	}
-	return t.store(key, value, c.nextKey)
+	return t.rows.insert(key, t.withLink(key, value, c.next.key), below)
 }
 
 // Delete deletes a row, if it exists.
 func (t table) Delete(key []byte) error {
 	c := t.Cursor()
-	below, belowValue := c.Below(key)
-	if !bytes.Equal(c.nextKey, key) {
+	_, belowValue := c.Below(key)
+	if !bytes.Equal(c.next.key, key) {
 		return nil
 	}
-	c.checkSearch()
+	below := c.row
 	c.Next()
-	c.checkSearch()
-	if err := t.store(below, belowValue, c.nextKey); err != nil {
+	if !c.row.isFound() {
+		t.fail(key)
+	}
+	if err := t.replace(below, belowValue, c.next.key); err != nil {
 		return err
 	}
-	return t.bucket.Delete(key)
+	return c.row.bucket.Delete(key)
 }
 
 // A cursor iterates over a table and verifies each row's link. Its methods return a key and a value
@@ -116,23 +135,21 @@ func (t table) Delete(key []byte) error {
 // reposition the cursor with Seek or Below.
 type cursor struct {
 	t table
-	// key and stored hold the current row. stored includes the link.
-	key, stored []byte
-	// ahead is positioned on the following row, whose content is in nextKey and nextStored.
-	ahead               *bbolt.Cursor
-	nextKey, nextStored []byte
+	// row is the current row, and next is the following row, which ahead has already returned.
+	row, next storedRow
+	ahead     mergeCursor
 }
 
 // Cursor returns a cursor without a position.
-func (t table) Cursor() *cursor { return &cursor{t: t, ahead: t.bucket.Cursor()} }
+func (t table) Cursor() *cursor { return &cursor{t: t, ahead: t.rows.cursor()} }
 
 // First moves to the first row after the head.
 func (c *cursor) First() (key, value []byte) {
-	key, stored := c.ahead.First()
-	if !bytes.Equal(key, headKey) {
+	head := c.ahead.first()
+	if !bytes.Equal(head.key, headKey) {
 		c.t.fail(headKey)
 	}
-	c.enter(key, stored)
+	c.enter(head)
 	return c.Next()
 }
 
@@ -147,53 +164,34 @@ func (c *cursor) Seek(at []byte) (key, value []byte) {
 
 // Next moves to the next row.
 func (c *cursor) Next() (key, value []byte) {
-	if c.nextKey == nil {
+	if c.next.key == nil {
 		return nil, nil
 	}
-	return c.enter(c.nextKey, c.nextStored)
+	return c.enter(c.next)
 }
-
-// maxEmptyPages is an upper bound on the number of pages that one transaction can empty.
-const maxEmptyPages = 1 << 16
 
 // Below moves to the last row whose key is less than limit, which may be the sentinel row.
 func (c *cursor) Below(limit []byte) (key, value []byte) {
-	var stored []byte
-	if above, _ := c.ahead.Seek(limit); above == nil {
-		key, stored = c.ahead.Last()
-	}
-	// bbolt's Prev returns nil at each page that this transaction has emptied.
-	for i := 0; key == nil && i < maxEmptyPages; i++ {
-		key, stored = c.ahead.Prev()
-	}
-	key, value = c.enter(key, stored)
+	key, value = c.enter(c.ahead.below(limit))
 	tooHigh := bytes.Compare(key, limit) >= 0
-	tooLow := c.nextKey != nil && bytes.Compare(c.nextKey, limit) < 0
+	tooLow := c.next.key != nil && bytes.Compare(c.next.key, limit) < 0
 	if tooHigh || tooLow {
 		c.t.fail(limit)
 	}
 	return key, value
 }
 
-// checkSearch verifies that a bbolt lookup finds the current row. Call it before changing the row.
-// A damaged key elsewhere can mislead the lookup, and bbolt would then insert a duplicate and leave
-// the old row behind with a valid link.
-func (c *cursor) checkSearch() {
-	if !bytes.Equal(c.t.bucket.Get(c.key), c.stored) {
-		c.t.fail(c.key)
-	}
-}
-
-// enter makes the row at c.ahead the current one, and checks its link.
-func (c *cursor) enter(key, stored []byte) (_, value []byte) {
-	c.key, c.stored = key, stored
-	c.nextKey, c.nextStored = c.ahead.Next()
+// enter makes the row that c.ahead returned last the current row, and checks its link.
+func (c *cursor) enter(row storedRow) (key, value []byte) {
+	c.row = row
+	c.next = c.ahead.next()
+	key, stored := row.key, row.stored
 	size := len(stored) - crcSize
-	if size < 0 || max(size, len(key), len(c.nextKey)) > maxEntryBytes {
+	if size < 0 || max(size, len(key), len(c.next.key)) > maxEntryBytes {
 		c.t.fail(key)
 	}
 	value = stored[:size:size]
-	if c.t.link(key, value, c.nextKey) != binary.BigEndian.Uint32(stored[size:]) {
+	if c.t.link(key, value, c.next.key) != binary.BigEndian.Uint32(stored[size:]) {
 		c.t.fail(key)
 	}
 	return key, value

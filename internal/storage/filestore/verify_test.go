@@ -113,10 +113,11 @@ func TestOpenRejectsDamagedMetaPage(t *testing.T) {
 func damage(t *testing.T, store *Store, sequence uint64) {
 	t.Helper()
 	err := store.update(func(tx *bbolt.Tx) error {
-		log := tx.Bucket(bucketLog)
-		part := bytes.Clone(log.Get(partKey(sequence, 0)))
+		c := tableOf(tx, bucketLog).Cursor()
+		c.Seek(partKey(sequence, 0))
+		part := bytes.Clone(c.row.stored)
 		part[len(part)/2] ^= 1
-		return log.Put(partKey(sequence, 0), part)
+		return c.row.bucket.Put(c.row.key, part)
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +173,7 @@ func TestDamagedEntryIsRepairedOnlyFromValidCopy(t *testing.T) {
 const smallPage = 1024
 
 // With smallRuns the key index of smallFile has many rows, and runs of several sizes.
-var smallRuns = runSizes{row: 1, small: 4, large: 8}
+var smallRuns = runSizes{row: 1, newest: 1, levels: []int{4, 8}}
 
 // pageCountOffset is the offset of the element count in a page header.
 const pageCountOffset = 10

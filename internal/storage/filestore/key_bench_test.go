@@ -1,0 +1,84 @@
+package filestore
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+)
+
+// benchKeys is the number of keys in an entityStream.
+const benchKeys = 10_000
+
+// An entityStream appends small records with random keys, as the commands of entities do.
+type entityStream struct {
+	store *Store
+	last  int
+}
+
+// newEntityStream returns a stream that already has about 100,000 records.
+func newEntityStream(b *testing.B) *entityStream {
+	s := &entityStream{store: openAt(b, filepath.Join(b.TempDir(), "archive.db"))}
+	s.store.db.NoSync = true
+	for s.last < 100_000 {
+		s.append(b, 32)
+	}
+	s.store.db.NoSync = false
+	if err := s.store.db.Sync(); err != nil {
+		b.Fatal(err)
+	}
+	return s
+}
+
+func (s *entityStream) append(b *testing.B, count int) {
+	records := make([]evtlog.Record, count)
+	for i := range records {
+		key := evtlog.F(evtlog.KeyField, strconv.Itoa(rand.IntN(benchKeys)))
+		records[i] = evtlog.Record{ID: id(s.last + 1 + i), Fields: []evtlog.Field{key, evtlog.F("data", `{"player":"ada","points":3}`)}}
+	}
+	if _, err := s.store.Append(b.Context(), feed, id(s.last), records); err != nil {
+		b.Fatal(err)
+	}
+	s.last += count
+}
+
+func BenchmarkKeyedAppend(b *testing.B) {
+	for _, count := range []int{1, 32} {
+		b.Run(fmt.Sprint(count, " records"), func(b *testing.B) {
+			s := newEntityStream(b)
+			before := s.store.db.Stats()
+			b.ReportAllocs()
+			for b.Loop() {
+				s.append(b, count)
+			}
+			after := s.store.db.Stats()
+			used := after.Sub(&before).TxStats
+			b.ReportMetric(float64(used.GetWrite())/float64(b.N), "writes/op")
+		})
+	}
+}
+
+func BenchmarkKeyedRead(b *testing.B) {
+	s := newEntityStream(b)
+	readFirst := func(prefix string, reverse bool) func(*testing.B) {
+		return func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				r := archive.Range{Key: prefix + strconv.Itoa(rand.IntN(benchKeys)), Reverse: reverse}
+				for _, err := range s.store.Read(b.Context(), feed, r) {
+					if err != nil {
+						b.Fatal(err)
+					}
+					break
+				}
+			}
+		}
+	}
+	b.Run("last record", readFirst("", true))
+	b.Run("absent key", readFirst("absent", false))
+	b.Run("absent key in reverse", readFirst("absent", true))
+}

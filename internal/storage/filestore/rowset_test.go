@@ -1,0 +1,128 @@
+package filestore
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog/archive"
+)
+
+// The sizes of the rows range from those that are staged in the root page to those that are never staged.
+func TestTableWithStagingAgainstAMap(t *testing.T) {
+	t.Parallel()
+	store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
+	store.db.NoSync = true
+	random := rand.New(rand.NewPCG(1, 2))
+	want := map[string][]byte{}
+	change := func(rows table) error {
+		key := strconv.Itoa(random.IntN(60))
+		if random.IntN(2) == 0 {
+			delete(want, key)
+			return rows.Delete([]byte(key))
+		}
+		want[key] = bytes.Repeat([]byte{byte(random.Int())}, random.IntN(1<<random.IntN(14)))
+		return rows.Put([]byte(key), want[key])
+	}
+	for range 300 {
+		must(t, store.update(func(tx *bbolt.Tx) error {
+			rows := tableOf(tx, bucketIndex)
+			for range 1 << random.IntN(7) {
+				if err := change(rows); err != nil {
+					return err
+				}
+			}
+			wantRows(t, rows, want)
+			return nil
+		}))
+	}
+	must(t, CheckPages(store.path))
+}
+
+// wantRows compares a table with want, by iterating in both directions.
+func wantRows(t *testing.T, rows table, want map[string][]byte) {
+	t.Helper()
+	var forward, backward []string
+	c := rows.Cursor()
+	for key, value := c.First(); key != nil; key, value = c.Next() {
+		forward = append(forward, string(key))
+		if !bytes.Equal(value, want[string(key)]) {
+			t.Errorf("row %s has the wrong value", key)
+		}
+	}
+	for key, _ := c.Below([]byte{0xff}); !bytes.Equal(key, headKey); key, _ = c.Below(key) {
+		backward = append(backward, string(key))
+	}
+	slices.Reverse(backward)
+	if keys := slices.Sorted(maps.Keys(want)); !slices.Equal(forward, keys) || !slices.Equal(backward, keys) {
+		t.Errorf("keys %v forward and %v backward, want %v", forward, backward, keys)
+	}
+}
+
+// Every transaction writes at least the root page, the free list and a meta page.
+func TestSmallAppendWritesFewPages(t *testing.T) {
+	t.Parallel()
+	const appends = 1000
+	store := open(t)
+	for n := range 30 { // these rows would fill the root page if their tables were stored there
+		must(t, store.Drop(t.Context(), crashStream(n), archive.Floor{Deleted: id(1)}))
+	}
+	before := store.db.Stats().TxStats
+	appendKeyed(t, store, 1, appends, 1, strconv.Itoa)
+	after := store.db.Stats().TxStats
+	if writes := after.GetWrite() - before.GetWrite(); writes > 4*appends {
+		t.Errorf("%d writes for %d appends", writes, appends)
+	}
+}
+
+func TestMissingStagingBucketIsCorruption(t *testing.T) {
+	t.Parallel()
+	for _, name := range [][]byte{bucketLog, bucketIndex, bucketKeys} {
+		store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
+		appendKeyed(t, store, 1, 200, 1, strconv.Itoa)
+		must(t, store.update(func(tx *bbolt.Tx) error { return tx.DeleteBucket(stagingName(name)) }))
+		_, err := read(store, feed, archive.Range{Key: "200"})
+		wantError(t, string(name), err, archive.ErrCorrupt)
+	}
+}
+
+func createTablesWithoutStaging(tx *bbolt.Tx) error {
+	for _, name := range buckets {
+		bucket, err := tx.CreateBucket(name)
+		if err != nil {
+			return err
+		}
+		if err := bucket.Put(headKey, table{name: name}.withLink(headKey, nil, nil)); err != nil {
+			return err
+		}
+	}
+	return tableOf(tx, bucketState).Put(keyFormat, formatWithoutStaging)
+}
+
+func TestPreviousFormatIsWritableAndCompactionUpgradesIt(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "archive.db")
+	db, err := openBolt(path)
+	must(t, err)
+	must(t, errors.Join(db.Update(createTablesWithoutStaging), db.Close()))
+	for i, want := range [][]byte{formatWithoutStaging, format} {
+		store := openAt(t, path)
+		appendTo(t, store, feed, i+1, i+1)
+		wantRecords(t, store, feed, i+1)
+		must(t, store.view(func(tx *bbolt.Tx) error {
+			if got := tableOf(tx, bucketState).Get(keyFormat); !bytes.Equal(got, want) {
+				t.Errorf("format %q after %d compactions, want %q", got, i, want)
+			}
+			return nil
+		}))
+		must(t, store.Compact(t.Context(), io.Discard))
+	}
+}
