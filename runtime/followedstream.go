@@ -108,6 +108,8 @@ func (s *followedStream) restartAt(last evtid.ID, state redislog.State, restarts
 	switch {
 	case s.redis.NeedsRecovery(state):
 		s.reset(evtid.ID{})
+	case state.Settings.Commit && state.Published.IsZero() && s.top.IsZero():
+		// A new stream has begun its first epoch. A reset would only make every follower read an empty log.
 	case state.Settings.Commit:
 		s.reset(state.Published)
 	default:
@@ -145,7 +147,11 @@ func (s *followedStream) readPage(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	page = slices.DeleteFunc(page, func(r evtlog.Record) bool { return !isVisible(r.ID, state) })
-	if !s.continuesIn(state) || !s.accepts(page, state) {
+	accepted, err := s.accepts(ctx, page, state)
+	if err != nil {
+		return false, err
+	}
+	if !accepted {
 		return false, s.skipToEnd(ctx)
 	}
 	more = wire.PageFull(page, livePage)
@@ -164,11 +170,35 @@ func (s *followedStream) readPage(ctx context.Context) (more bool, err error) {
 
 // accepts reports whether page, which was read from s.top (inclusive), contains exactly the next
 // records of the log.
-func (s *followedStream) accepts(page []evtlog.Record, state redislog.State) bool {
+func (s *followedStream) accepts(ctx context.Context, page []evtlog.Record, state redislog.State) (bool, error) {
+	if !s.continuesIn(state) {
+		return false, nil
+	}
 	if state.Settings.Commit && slices.ContainsFunc(page, logreader.TooLargeToArchive) {
-		return false
+		return false, nil
 	}
 	// Trims remove the oldest records first, and never pass the published watermark.
 	containsTop := len(page) > 0 && page[0].ID == s.top
-	return containsTop || state.Published == s.top && !s.top.IsZero()
+	if containsTop || state.Published == s.top && !s.top.IsZero() {
+		return true, nil
+	}
+	return s.nothingRemovedAboveTop(ctx, state)
+}
+
+// nothingRemovedAboveTop reports whether it is certain that no record above s.top has left Redis. The
+// check takes several round trips, but without it every follower would read the log whenever a
+// stream that is empty in Redis receives a record.
+func (s *followedStream) nothingRemovedAboveTop(ctx context.Context, state redislog.State) (bool, error) {
+	if !state.Ready() || s.top.Less(state.Trimmed) { // without an epoch, a deletion leaves no evidence
+		return false, nil
+	}
+	removed, err := s.redis.Removed(ctx)
+	if err != nil {
+		return false, err
+	}
+	after, err := s.redis.State(ctx)
+	if err != nil {
+		return false, err
+	}
+	return after.Continues(state) && !s.top.Less(removed), nil
 }

@@ -237,6 +237,64 @@ func TestLiveReaderBuffersOnlyRecordsCommittedInItsEpoch(t *testing.T) {
 	}
 }
 
+// Redis has no older record whose presence could prove that the first page is complete.
+func TestLiveReaderBuffersTheFirstRecordsOfAStream(t *testing.T) {
+	t.Parallel()
+	for name, trimmed := range map[string]bool{"complete": false, "trimmed by another client": true} {
+		t.Run(name, func(t *testing.T) {
+			srv, rt, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit})
+			s := &followedStream{liveStream: newLiveStream(new(liveBudget)), redis: log.redis, copies: &rt.copies}
+			empty := s.viewAfter(evtid.ID{})
+			appendOne(t, log)
+			last := appendOne(t, log)
+			var state redislog.State
+			wait.For(t, "the watermark is published", func() bool {
+				state, _ = log.redis.State(t.Context())
+				return state.Published == last
+			})
+			state.Published = evtid.ID{} // as it was when the epoch began
+			s.restartAt(evtid.ID{}, state, 0)
+			if changed(empty) {
+				t.Error("the followers of an empty log were woken")
+			}
+			if trimmed {
+				srv.Do("XTRIM", log.name.Key(), "MAXLEN", "1")
+			}
+			if err := s.read(t.Context(), redislog.Watched{Committed: true, After: last.Entry()}); err != nil {
+				t.Fatal(err)
+			}
+			if fromStart := s.base.IsZero(); fromStart == trimmed || s.top != last {
+				t.Errorf("the buffer has the records after %q up to %q", s.base, s.top)
+			}
+		})
+	}
+}
+
+func TestFollowerAheadOfTheBufferReadsTheLogOnlyAfterAResetOrFailure(t *testing.T) {
+	t.Parallel()
+	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit})
+	live := newLiveStream(new(liveBudget))
+	first := appendOne(t, log)
+	live.reset(first)
+	f := &follower{log: log, live: live, receiver: pageReceiver(func(Page, error) bool { return true })}
+	wantRead := func(when string, want bool) {
+		t.Helper()
+		id := appendOne(t, log)
+		if _, err := f.advance(t.Context(), live.viewAfter(f.position())); err != nil {
+			t.Fatal(err)
+		}
+		if got := f.cursor == id; got != want {
+			t.Errorf("%s: read the log = %t, want %t", when, got, want)
+		}
+	}
+	wantRead("behind the buffer", true)
+	wantRead("ahead of the buffer", false)
+	live.reset(first)
+	wantRead("after a reset", true)
+	live.fail(evtlog.ErrUnavailable)
+	wantRead("after a failure", true)
+}
+
 // startWithStream starts a Redis server and a runtime, and opens s as q/s.
 func startWithStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
