@@ -204,6 +204,27 @@ func TestEventStreamDeliversEachRecordOnce(t *testing.T) {
 	}
 }
 
+func TestEventStreamContinuesThroughABurstOfSeveralPages(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{EventStreamTimeout: time.Hour})
+	_, events := follow(t, s.client, s.url)
+	for _, burst := range []int{1, 2500, 1} {
+		end := s.do("POST", "/cm/feed", numbers(0, burst)).next()
+		got := 0
+		for line := ""; line != "id:"+end+"\n"; {
+			var err error
+			line, err = events.ReadString('\n')
+			if err != nil {
+				t.Fatal(err)
+			}
+			got += strings.Count(line, `{"id":"`)
+		}
+		if got != burst {
+			t.Fatalf("got %d records, want %d", got, burst)
+		}
+	}
+}
+
 func TestLiveReadersAreLimitedAndDrained(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{MaxLive: 1})

@@ -2,6 +2,7 @@ package httplog
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
@@ -30,28 +31,71 @@ const (
 func (h *Handler) serveEvents(q *readRequest) error {
 	ctx, cancel := h.liveContext(q.r.Context(), h.opts.EventStreamTimeout)
 	defer cancel()
-	page, err := h.nextPageOrHeartbeat(ctx, q)
+	page, err := h.nextLivePage(ctx, q)
 	if err != nil {
 		return err
 	}
 	out := httpio.StartEvents(q.w)
-	end, _ := ctx.Deadline()
 	for err == nil {
-		hasRecords := len(page.Records) > 0
-		sent := h.sendEvents(q, out, page)
-		if !sent || h.draining.Err() != nil {
+		more := h.sendPage(ctx, q, out, page)
+		switch {
+		case !more:
 			return nil
+		case q.upToDate:
+			page, err = h.sendWhileUpToDate(ctx, q, out)
+		default:
+			page, err = h.nextLivePage(ctx, q)
 		}
-		if time.Now().After(end) || out.Buffered && hasRecords {
-			out.ReconnectIn(quickReconnectDelay)
-			return nil
-		}
-		if hasRecords && page.UpToDate {
-			h.linger(ctx)
-		}
-		page, err = h.nextPageOrHeartbeat(ctx, q)
 	}
 	return nil
+}
+
+var errResponseEnded = errors.New("the event stream has ended")
+
+// sendWhileUpToDate sends new records for as long as the client keeps up. It uses a single iterator,
+// because a new iterator may have to verify its offset in the log.
+//
+// It returns a page that the caller must send: an empty page when a heartbeat is due, or the first
+// page of a backlog, so that no read-ahead stays in memory while a slow client receives that page.
+func (h *Handler) sendWhileUpToDate(ctx context.Context, q *readRequest, out *httpio.Events) (runtime.Page, error) {
+	untilHeartbeat, cancel := context.WithTimeout(ctx, heartbeatInterval)
+	defer cancel()
+	for page, err := range runtime.FollowPages(untilHeartbeat, q.log, q.from.after) {
+		if err != nil {
+			return page, err
+		}
+		if len(page.Records) == 0 {
+			continue
+		}
+		page = h.responseBudget.fitPage(page, q.encode)
+		if !page.UpToDate {
+			return page, nil
+		}
+		more := h.sendPage(ctx, q, out, page)
+		if !more {
+			return runtime.Page{}, errResponseEnded
+		}
+	}
+	return runtime.Page{UpToDate: true}, q.r.Context().Err()
+}
+
+// sendPage sends a page, and reports whether the response continues. The deadline of ctx is the end
+// of the response.
+func (h *Handler) sendPage(ctx context.Context, q *readRequest, out *httpio.Events, page runtime.Page) (more bool) {
+	hasRecords := len(page.Records) > 0
+	sent := h.sendEvents(q, out, page)
+	if !sent || h.draining.Err() != nil {
+		return false
+	}
+	end, _ := ctx.Deadline()
+	if time.Now().After(end) || out.Buffered && hasRecords {
+		out.ReconnectIn(quickReconnectDelay)
+		return false
+	}
+	if hasRecords && q.upToDate {
+		h.linger(ctx)
+	}
+	return true
 }
 
 // linger sleeps briefly so that the next write carries several records. One write per record and
@@ -68,13 +112,6 @@ func sleep(ctx context.Context, d time.Duration) {
 	case <-time.After(d):
 	case <-ctx.Done():
 	}
-}
-
-// nextPageOrHeartbeat is like nextLivePage, but returns an empty page when a heartbeat is due.
-func (h *Handler) nextPageOrHeartbeat(ctx context.Context, q *readRequest) (runtime.Page, error) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeatInterval)
-	defer cancel()
-	return h.nextLivePage(ctx, q)
 }
 
 // sendEvents sends a page, or a heartbeat comment if nothing is new. It reports whether it
