@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -216,7 +217,11 @@ func (h *Handler) readPage(q *readRequest) (runtime.Page, error) {
 		return runtime.Page{}, err
 	}
 	defer release()
-	return runtime.ReadPage(ctx, q.log, q.from.after)
+	if q.limit != 0 { // the client will probably not continue at the end of the page
+		return runtime.ReadPage(ctx, q.log, q.from.after)
+	}
+	page, err := bridge.ReadPageAndAhead(ctx, q.log, q.from.after)
+	return page.(runtime.Page), err
 }
 
 // serveLongPoll replies with the records after the offset as soon as there are some.
@@ -283,14 +288,15 @@ func (h *Handler) liveContext(ctx context.Context, d time.Duration) (context.Con
 }
 
 // setPageHeaders sets the next offset and the caching headers. A page that ends before the end of
-// the log changes only if records are removed, so clients may cache it for [staleness.MaxAge].
+// the log changes only if records are removed, so clients may cache it until it reaches
+// [staleness.MaxAge].
 func (q *readRequest) setPageHeaders(page runtime.Page) {
 	head := q.w.Header()
 	head.Set("Stream-Next-Offset", formatOffset(nextOffset(q.from.after, page)))
 	if page.UpToDate {
 		head.Set("Stream-Up-To-Date", "true")
 	} else {
-		head.Set("Cache-Control", fmt.Sprintf("private, max-age=%d", staleness.MaxAge/time.Second))
+		head.Set("Cache-Control", fmt.Sprintf("private, max-age=%d", (staleness.MaxAge-staleness.ReadAheadAge)/time.Second))
 		head.Add("Vary", "Authorization, Cookie")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/recovery"
@@ -19,6 +20,9 @@ func init() { //nolint:gochecknoinits // the only way to share these functions w
 	}
 	bridge.ProducerLog = func(log any) producer.Log {
 		return producerLog{log.(Log)}
+	}
+	bridge.ReadPageAndAhead = func(ctx context.Context, log any, after evtlog.ID) (any, error) {
+		return readPageAndAhead(ctx, log.(Log), after)
 	}
 	bridge.ServeLaggingGroups = func(ctx context.Context, stream any) error {
 		return stream.(*Stream).serveLaggingGroups(ctx)

@@ -24,6 +24,10 @@ var (
 	// ProducerLog adapts a runtime.Log for the idempotent producers and multi-part batches of the HTTP API.
 	ProducerLog func(log any) producer.Log
 
+	// ReadPageAndAhead is runtime.ReadPage, but also reads the next page in the background. A page that is not
+	// up to date may be as old as staleness.ReadAheadAge. It takes a runtime.Log and returns a runtime.Page.
+	ReadPageAndAhead func(ctx context.Context, log any, after evtlog.ID) (any, error)
+
 	// ServeLaggingGroups makes a read-only *runtime.Stream fetch trimmed records for the groups of other
 	// processes until it is closed. A stream that is written or consumed does that anyway.
 	ServeLaggingGroups func(ctx context.Context, stream any) error

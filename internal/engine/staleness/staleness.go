@@ -15,6 +15,10 @@ import (
 // docs/operate/retention.md promises this bound to users.
 const MaxAge = 3 * time.Second
 
+// ReadAheadAge is the part of [MaxAge] that a page may spend in the server before a client requests
+// it. The client may cache the page for the rest.
+const ReadAheadAge = time.Second
+
 // Source issues freshness tokens. The zero value is ready to use, and is safe for concurrent use.
 type Source struct{ generation atomic.Int64 }
 
