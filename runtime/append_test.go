@@ -70,7 +70,10 @@ func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outc
 	t.Helper()
 	waiting := make(chan struct{})
 	signal := sync.OnceFunc(func() { close(waiting) })
-	s.waiters.Request = func(context.Context) { signal() }
+	s.waiters.Request = func(context.Context) bool {
+		signal()
+		return false
+	}
 	done := make(chan error, 1)
 	go func() {
 		_, err := appendMethods[way](ctx, s)
