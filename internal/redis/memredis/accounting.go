@@ -87,7 +87,9 @@ func (d *database) put(key string, value any) {
 
 // putMember sets a member in the map of a hash, a set or a sorted set.
 func putMember[V any](d *database, members map[string]V, member string, value V) {
-	removeMember(d, members, member)
+	if old, found := members[member]; found {
+		d.usedBytes -= sizeOfMember(member, old)
+	}
 	members[member] = value
 	d.usedBytes += sizeOfMember(member, value)
 }

@@ -6,6 +6,7 @@ import (
 )
 
 // handler runs a command and returns its reply. An error means that it has changed nothing.
+// A handler that stores a slice of its words must clone the slice, because scripts reuse it.
 type handler func(c *client, a *arguments) (any, error)
 
 // dataCommands are the commands that both clients and scripts may call.
@@ -65,9 +66,11 @@ func parseCommand(words []string, tables ...map[string]handler) (command, error)
 	return command{}, errorReply(fmt.Sprintf("ERR unknown command '%.64s': the in-process Redis has only the commands that evtlog needs", words[0]))
 }
 
-// call runs the command. The reply can be an errorReply or a *blockedRead.
-func (cmd command) call(c *client) any {
-	reply, err := cmd.handler(c, &arguments{words: cmd.args})
+// call runs the command, and overwrites a to parse the arguments. The reply can be an errorReply, or a
+// *blockedRead that still refers to a.
+func (cmd command) call(c *client, a *arguments) any {
+	*a = arguments{words: cmd.args}
+	reply, err := cmd.handler(c, a)
 	c.server.calls[cmd.name]++
 	if err != nil {
 		return errorReply(err.Error())
@@ -76,8 +79,8 @@ func (cmd command) call(c *client) any {
 }
 
 // callWithoutBlocking is call for scripts and transactions.
-func (cmd command) callWithoutBlocking(c *client) any {
-	reply := cmd.call(c)
+func (cmd command) callWithoutBlocking(c *client, a *arguments) any {
+	reply := cmd.call(c, a)
 	if read, ok := reply.(*blockedRead); ok {
 		return read.timedOut
 	}
@@ -113,7 +116,7 @@ func (c *client) run(words []string) any {
 		c.transaction.commands = append(c.transaction.commands, cmd)
 		return status("QUEUED")
 	}
-	return cmd.call(c)
+	return cmd.call(c, new(arguments))
 }
 
 func (c *client) multi() any {
@@ -135,7 +138,7 @@ func (c *client) exec() any {
 	}
 	replies := make([]any, len(t.commands))
 	for i, cmd := range t.commands {
-		replies[i] = cmd.callWithoutBlocking(c)
+		replies[i] = cmd.callWithoutBlocking(c, new(arguments))
 	}
 	return replies
 }

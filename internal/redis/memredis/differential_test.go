@@ -127,6 +127,11 @@ func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 		script(`return redis.call('XADD', 'wide', '1-1', unpack(ARGV))`, slices.Repeat([]string{"f"}, 7900)...),
 		script(`return {select('#', unpack({}, 1, 7997)), (pcall(unpack, {}, 1, 7998))}`),
 		script(`return #redis.call('XRANGE', 'wide', '-', '+')[1][2]`),
+		// An entry keeps its fields when the script calls further commands.
+		script(`redis.call('XADD', 'two', '1-1', 'a', 'b') redis.call('XADD', 'two', '1-2', 'c', 'd') return redis.call('XRANGE', 'two', '-', '+')`),
+		script(`return arg.n`),
+		// EVAL loads a script again after a flush.
+		script(`return 1`), {"SCRIPT", "FLUSH"}, script(`return 1`), {"EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "0"},
 		{"EVALSHA", strings.Repeat("0", 40), "0"},
 
 		{"SET", "due", "v", "PX", "3600000"}, {"PEXPIRE", "due", "7200000", "GT"}, {"PEXPIRE", "due", "3600000", "GT"},

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,8 +18,11 @@ const scriptName = "user_script"
 // interpreter runs all scripts of a server, on one Lua state.
 type interpreter struct {
 	state *lua.LState
-	// loaded maps SHA-1 hashes to compiled scripts.
-	loaded map[string]*lua.LFunction
+	// byHash and bySource contain the same compiled scripts, for EVALSHA and for EVAL.
+	byHash, bySource map[string]*lua.LFunction
+	// words and args are reused by each command that a script calls.
+	words []string
+	args  arguments
 	// caller is the client whose script runs.
 	caller *client
 	// inCommand is true while a script's command is running. If it is still true after the script,
@@ -41,7 +45,7 @@ func newInterpreter() *interpreter {
 	state.SetGlobal("unpack", state.NewFunction(unpack))
 	toNumber := state.GetGlobal("tonumber").(*lua.LFunction).GFunction
 	state.SetGlobal("tonumber", state.NewFunction(withLargeNumbers(toNumber)))
-	in := &interpreter{state: state, loaded: map[string]*lua.LFunction{}}
+	in := &interpreter{state: state, byHash: map[string]*lua.LFunction{}, bySource: map[string]*lua.LFunction{}}
 	state.SetGlobal("redis", state.SetFuncs(state.NewTable(), map[string]lua.LGFunction{"call": in.call, "pcall": in.pcall}))
 	return in
 }
@@ -81,19 +85,25 @@ func unpack(state *lua.LState) int {
 	return n
 }
 
-// load compiles a script unless it is loaded, and returns its hash.
-func (in *interpreter) load(source string) (hash string, err error) {
+func scriptHash(source string) string {
 	sum := sha1.Sum([]byte(source))
-	hash = hex.EncodeToString(sum[:])
-	if in.loaded[hash] != nil {
-		return hash, nil
+	return hex.EncodeToString(sum[:])
+}
+
+// load compiles a script unless it is loaded.
+func (in *interpreter) load(source string) (*lua.LFunction, error) {
+	if script := in.bySource[source]; script != nil {
+		return script, nil
 	}
 	script, err := in.state.Load(strings.NewReader(source), scriptName)
 	if err != nil {
-		return "", fmt.Errorf("ERR Error compiling script: %w", err)
+		return nil, fmt.Errorf("ERR Error compiling script: %w", err)
 	}
-	in.loaded[hash] = script
-	return hash, nil
+	// Otherwise gopher-lua would allocate 2 kB on each run for the table "arg", which Redis does not define.
+	script.Proto.IsVarArg &^= lua.VarArgNeedsArg
+	in.byHash[scriptHash(source)] = script
+	in.bySource[source] = script
+	return script, nil
 }
 
 func scriptLoad(c *client, a *arguments) (any, error) {
@@ -101,21 +111,24 @@ func scriptLoad(c *client, a *arguments) (any, error) {
 	if err := a.end(); err != nil {
 		return nil, err
 	}
-	return c.server.scripts.load(source)
+	if _, err := c.server.scripts.load(source); err != nil {
+		return nil, err
+	}
+	return scriptHash(source), nil
 }
 
 func eval(c *client, a *arguments) (any, error) {
 	in := c.server.scripts
-	hash, err := in.load(a.word())
+	script, err := in.load(a.word())
 	if err != nil {
 		return nil, err
 	}
-	return in.run(c, in.loaded[hash], a)
+	return in.run(c, script, a)
 }
 
 func evalSHA(c *client, a *arguments) (any, error) {
 	in := c.server.scripts
-	script := in.loaded[a.word()]
+	script := in.byHash[a.word()]
 	if script == nil {
 		return nil, errorReply("NOSCRIPT No matching script. Please use EVAL.")
 	}
@@ -126,7 +139,8 @@ func scriptFlush(c *client, a *arguments) (any, error) {
 	if err := a.end(); err != nil {
 		return nil, err
 	}
-	clear(c.server.scripts.loaded)
+	clear(c.server.scripts.byHash)
+	clear(c.server.scripts.bySource)
 	return statusOK, nil
 }
 
@@ -199,7 +213,9 @@ func (in *interpreter) pcall(state *lua.LState) int {
 
 // runCommand runs the command that is on the Lua stack.
 func (in *interpreter) runCommand(state *lua.LState) any {
-	words := make([]string, state.GetTop())
+	in.words = slices.Grow(in.words, state.GetTop())
+	words := in.words[:state.GetTop()]
+	defer clear(words) // they can be large
 	for i := range words {
 		switch word := state.Get(i + 1).(type) {
 		case lua.LString:
@@ -225,7 +241,7 @@ func (in *interpreter) runCommand(state *lua.LState) any {
 	}
 	in.wrote = in.wrote || liftsMemoryLimit(cmd)
 	in.inCommand = true
-	reply := cmd.callWithoutBlocking(in.caller)
+	reply := cmd.callWithoutBlocking(in.caller, &in.args)
 	in.inCommand = false
 	return reply
 }
@@ -297,7 +313,7 @@ func fromTable(table *lua.LTable, depth int) any {
 	if depth == maxReplyDepth {
 		return errorReply("ERR reached lua stack limit")
 	}
-	var list []any
+	list := make([]any, 0, table.Len())
 	for i := 1; table.RawGetInt(i) != lua.LNil; i++ {
 		list = append(list, fromLua(table.RawGetInt(i), depth+1))
 	}

@@ -1,7 +1,6 @@
 package memredis
 
 import (
-	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -22,7 +21,7 @@ type scored struct {
 
 func newSortedSet() *sortedSet {
 	less := func(a, b scored) bool {
-		return cmp.Or(cmp.Compare(a.score, b.score), strings.Compare(a.member, b.member)) < 0
+		return a.score < b.score || a.score == b.score && a.member < b.member
 	}
 	return &sortedSet{scores: map[string]float64{}, order: newTree(less)}
 }
@@ -50,7 +49,8 @@ func (a *arguments) score() float64 {
 
 func zAdd(c *client, a *arguments) (any, error) {
 	key, onlyNew := a.word(), a.option("NX")
-	items := []scored{{a.score(), a.word()}}
+	items := make([]scored, 0, len(a.words)/2)
+	items = append(items, scored{a.score(), a.word()})
 	for a.more() {
 		items = append(items, scored{a.score(), a.word()})
 	}
@@ -64,10 +64,13 @@ func zAdd(c *client, a *arguments) (any, error) {
 	}
 	before := len(z.scores)
 	for _, item := range items {
-		if _, found := z.scores[item.member]; found && onlyNew {
+		old, found := z.scores[item.member]
+		if found && onlyNew {
 			continue
 		}
-		z.remove(c.server.db, item.member)
+		if found {
+			z.order.Delete(scored{old, item.member})
+		}
 		putMember(c.server.db, z.scores, item.member, item.score)
 		z.order.Set(item)
 	}
