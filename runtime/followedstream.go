@@ -121,7 +121,7 @@ func (s *followedStream) restartAt(last evtid.ID, state redislog.State, restarts
 func (s *followedStream) read(ctx context.Context, signal redislog.Watched) error {
 	for more := true; more; {
 		var err error
-		more, err = s.readPage(ctx)
+		more, err = s.readPage(ctx, signal)
 		if err != nil {
 			return err
 		}
@@ -136,13 +136,26 @@ func (s *followedStream) read(ctx context.Context, signal redislog.Watched) erro
 	return nil
 }
 
+// upperBound returns the highest ID to read after a signal. Records above a signalled watermark are
+// not visible yet, so they would be discarded, and read again after the next signal.
+func (s *followedStream) upperBound(signal redislog.Watched) evtid.ID {
+	if !signal.Committed {
+		return evtid.Max
+	}
+	watermark, err := evtid.ParseEntry(signal.After)
+	if err != nil {
+		return evtid.Max
+	}
+	return evtid.Later(watermark, s.top) // a reset may have moved s.top since the signal
+}
+
 // readPage adds the next page to the buffer, or resets the buffer if that page may not follow it.
-func (s *followedStream) readPage(ctx context.Context) (more bool, err error) {
+func (s *followedStream) readPage(ctx context.Context, signal redislog.Watched) (more bool, err error) {
 	if s.redis.NeedsRecovery(s.state) {
 		return false, s.skipToEnd(ctx)
 	}
 	token := s.copies.Token()
-	page, state, err := s.redis.ReadPage(ctx, redislog.PageQuery{Window: evtlog.Window{After: s.top.Prev(), To: evtid.Max, Limit: livePage}})
+	page, state, err := s.redis.ReadPage(ctx, redislog.PageQuery{Window: evtlog.Window{After: s.top.Prev(), To: s.upperBound(signal), Limit: livePage}})
 	if err != nil {
 		return false, err
 	}

@@ -295,6 +295,22 @@ func TestFollowerAheadOfTheBufferReadsTheLogOnlyAfterAResetOrFailure(t *testing.
 	wantRead("after a failure", true)
 }
 
+func TestLiveReaderReadsOnlyUpToTheSignalledWatermark(t *testing.T) {
+	t.Parallel()
+	s, write := liveReaderAtOne(t, redistest.Start(t))
+	write(2)
+	write(3)
+	for _, step := range []struct{ watermark, buffered int }{{2, 1}, {1, 1}, {3, 2}} {
+		signal := redislog.Watched{Committed: true, After: nthID(uint64(step.watermark)).Entry()}
+		if err := s.read(t.Context(), signal); err != nil {
+			t.Fatal(err)
+		}
+		if v := s.viewAfter(nthID(1)); !v.covered || len(v.records) != step.buffered {
+			t.Errorf("after the watermark %d, the live reader has %d records, want %d", step.watermark, len(v.records), step.buffered)
+		}
+	}
+}
+
 // startWithStream starts a Redis server and a runtime, and opens s as q/s.
 func startWithStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
