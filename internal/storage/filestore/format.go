@@ -41,8 +41,6 @@ var (
 	keyLabel         = []byte("label")   // text, checksum
 
 	format = []byte("EVTVOL\x00\x07")
-	// formatWithoutStaging is the previous version, which differs only in having no staging buckets.
-	formatWithoutStaging = []byte("EVTVOL\x00\x06")
 )
 
 const (

@@ -2,8 +2,6 @@ package filestore
 
 import (
 	"bytes"
-	"errors"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"path/filepath"
@@ -91,38 +89,5 @@ func TestMissingStagingBucketIsCorruption(t *testing.T) {
 		must(t, store.update(func(tx *bbolt.Tx) error { return tx.DeleteBucket(stagingName(name)) }))
 		_, err := read(store, feed, archive.Range{Key: "200"})
 		wantError(t, string(name), err, archive.ErrCorrupt)
-	}
-}
-
-func createTablesWithoutStaging(tx *bbolt.Tx) error {
-	for _, name := range buckets {
-		bucket, err := tx.CreateBucket(name)
-		if err != nil {
-			return err
-		}
-		if err := bucket.Put(headKey, table{name: name}.withLink(headKey, nil, nil)); err != nil {
-			return err
-		}
-	}
-	return tableOf(tx, bucketState).Put(keyFormat, formatWithoutStaging)
-}
-
-func TestPreviousFormatIsWritableAndCompactionUpgradesIt(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(t.TempDir(), "archive.db")
-	db, err := openBolt(path)
-	must(t, err)
-	must(t, errors.Join(db.Update(createTablesWithoutStaging), db.Close()))
-	for i, want := range [][]byte{formatWithoutStaging, format} {
-		store := openAt(t, path)
-		appendTo(t, store, feed, i+1, i+1)
-		wantRecords(t, store, feed, i+1)
-		must(t, store.view(func(tx *bbolt.Tx) error {
-			if got := tableOf(tx, bucketState).Get(keyFormat); !bytes.Equal(got, want) {
-				t.Errorf("format %q after %d compactions, want %q", got, i, want)
-			}
-			return nil
-		}))
-		must(t, store.Compact(t.Context(), io.Discard))
 	}
 }

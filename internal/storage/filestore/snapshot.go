@@ -160,11 +160,7 @@ func (store *Store) loadSnapshot(r io.Reader) error {
 			return err
 		}
 	}
-	if err := store.view(store.load); err != nil {
-		return err
-	}
-	// The new file has the current format, even if the rows came from an older file.
-	return store.update(putFormat)
+	return store.view(store.load)
 }
 
 func loadRows(tx *bbolt.Tx, r io.Reader) (more bool, err error) {

@@ -147,20 +147,10 @@ func (store *Store) open(readOnly bool) error {
 	return nil
 }
 
-// hasKnownFormat reports whether this version can use the file. It bypasses table, because rows of
-// another format version may not have links.
-func hasKnownFormat(tx *bbolt.Tx) bool {
-	state := tx.Bucket(bucketState)
-	if state == nil {
-		return false
-	}
-	stored := state.Get(keyFormat)
-	return bytes.HasPrefix(stored, format) || bytes.HasPrefix(stored, formatWithoutStaging)
-}
-
 // load reads the state of the file into memory.
 func (store *Store) load(tx *bbolt.Tx) error {
-	if !hasKnownFormat(tx) {
+	// Bypass table for this check, because rows of another format version may not have links.
+	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
 		return fmt.Errorf("cannot open %q: %w; check the path, or use the evtlog version that wrote the file", store.path, ErrFormat)
 	}
 	store.lastTxID.Store(int64(tx.ID()))
@@ -216,10 +206,8 @@ func createTables(tx *bbolt.Tx) error {
 			return err
 		}
 	}
-	return putFormat(tx)
+	return tableOf(tx, bucketState).Put(keyFormat, format)
 }
-
-func putFormat(tx *bbolt.Tx) error { return tableOf(tx, bucketState).Put(keyFormat, format) }
 
 func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
