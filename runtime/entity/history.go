@@ -138,6 +138,7 @@ func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
 		return false, err
 	}
 	h.caughtUp = true
+	h.durableID = h.last
 	if h.count == 0 {
 		h.emptyThrough = end
 	}
