@@ -12,7 +12,7 @@
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--chaos]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #
-# --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl and ps, --stall needs ps, and
+# --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl, ps, mkfs.ext4 and mount, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
@@ -144,7 +144,7 @@ has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/
 apt_install redis-server
 if $tools || [ "$mode" = --long ]; then
 	PATH=$PATH:/usr/sbin # where Debian puts nginx
-	apt_install chromium npm nginx promtool:prometheus python3 curl openssl ps:procps
+	apt_install chromium npm nginx promtool:prometheus python3 curl openssl ps:procps mkfs.ext4:e2fsprogs mount
 	export EVTLOG_TOOLS=1
 fi
 if $stall; then

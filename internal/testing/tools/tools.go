@@ -1,5 +1,5 @@
 // Package tools is the switch for tests that run a program other than Go and redis-server:
-// Chromium, nginx, npm, Python, promtool, curl, openssl or ps. scripts/test.sh --tools installs them
+// Chromium, nginx, npm, Python, promtool, curl, openssl, ps or mkfs.ext4. scripts/test.sh --tools installs them
 // and turns it on, by setting EVTLOG_TOOLS=1. With the switch on, a missing program is a failure.
 package tools
 
