@@ -67,7 +67,7 @@ func (l commandLoad) scaled(e *env) commandLoad {
 func (l commandLoad) onPeer(work string, flags ...string) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		load := l.scaled(e)
-		sizes := []string{"-keys", strconv.Itoa(load.keys), "-concurrent", load.concurrent.String(), "-solo", load.solo.String()}
+		sizes := []string{"-key-count", strconv.Itoa(load.keys), "-concurrent", load.concurrent.String(), "-solo", load.solo.String()}
 		return e.runPeer(ctx, work, "", 0, entityCallers, append(sizes, flags...)...)
 	}
 }

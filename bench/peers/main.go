@@ -3,7 +3,7 @@
 // builds and runs it. It is a separate module so that evtlog does not depend on those systems.
 //
 //	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL]
-//	      [-keys N] [-concurrent DURATION] [-solo DURATION] WORKLOAD
+//	      [-key-count N] [-concurrent DURATION] [-solo DURATION] WORKLOAD
 package main
 
 import (
@@ -79,7 +79,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	flags.IntVar(&j.callers, "callers", 1, "number of callers")
 	flags.StringVar(&j.events, "events", "", "file with one event in each line")
 	flags.StringVar(&j.sync, "sync", "default", "sync_interval of JetStream: default, 1s or always")
-	flags.IntVar(&j.keys, "keys", keys, "number of keys that receive commands")
+	flags.IntVar(&j.keys, "key-count", keys, "number of keys that receive commands")
 	flags.DurationVar(&j.concurrent, "concurrent", time.Second, "how long all callers send commands")
 	flags.DurationVar(&j.solo, "solo", time.Second, "how long a single caller sends commands")
 	if err := flags.Parse(args); err != nil {
