@@ -140,6 +140,17 @@ func TestCacheOfLastIDsIsBounded(t *testing.T) {
 	}
 }
 
+func TestCacheOfLastIDsIsEvictedWhenMemoryIsShort(t *testing.T) {
+	t.Parallel()
+	redistest.Needs(t, redistest.MemoryLimit)
+	srv, cache := redistest.Start(t), redislog.LastIDsKey(name)
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory()})
+	srv.Do("CONFIG", "SET", "maxmemory", "8mb")
+	srv.Do("EVAL", "return redis.call('HSET', KEYS[1], 'ballast', ('x'):rep(4500000))", "1", cache)
+	add(t, s, 1)
+	wait.For(t, "the eviction", func() bool { return srv.Do("EXISTS", cache) == ":0" })
+}
+
 func TestAppendsToOtherKeysDoNotStarveIfLast(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()

@@ -28,7 +28,7 @@ type Monitor struct {
 	// then.
 	Source *Tracker
 	// Prune makes the monitor remove trimmed records from the key index, no matter which Redis
-	// client trimmed them.
+	// client trimmed them. The monitor then also deletes the cache of last IDs when memory is short.
 	Prune bool
 
 	mu   sync.Mutex
@@ -85,7 +85,13 @@ func (m *Monitor) check(ctx context.Context) error {
 	} else if m.Source != nil && m.checks%checksPerCycle == 0 {
 		m.Tracker.wake()
 	}
-	if !m.Prune || summary.First == m.prunedBefore {
+	if !m.Prune {
+		return nil
+	}
+	if err := m.Log.EvictLastIDs(ctx); err != nil {
+		return err
+	}
+	if summary.First == m.prunedBefore {
 		return nil
 	}
 	if err := m.Log.PruneIndex(ctx); err != nil {

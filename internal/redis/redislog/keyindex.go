@@ -383,3 +383,29 @@ func (l *Log) DropIndex(ctx context.Context) error {
 func (l *Log) DropLastIDs(ctx context.Context) error {
 	return l.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(l.stream)}, nil)
 }
+
+// EvictLastIDs deletes the cache of last IDs if Redis uses more than half of its memory limit, so that
+// the cache cannot take the room that records need. It does nothing if the server rejects INFO.
+func (l *Log) EvictLastIDs(ctx context.Context) error {
+	key := LastIDsKey(l.stream)
+	return l.with(ctx, "evict the cached last IDs of", func(s *session) error {
+		exists, err := redis.Bool(s.do(command{"EXISTS", key}))
+		if err != nil {
+			return err
+		}
+		if !exists {
+			return nil
+		}
+		replies, err := s.pipeline(command{"INFO", "memory"})
+		if err != nil {
+			return err
+		}
+		info := redisconn.InfoOf(replies[0])
+		used, limit := number(info.Field("used_memory")), number(info.Field("maxmemory"))
+		if limit == 0 || used <= limit/2 {
+			return nil
+		}
+		_, err = s.do(command{"UNLINK", key})
+		return err
+	})
+}

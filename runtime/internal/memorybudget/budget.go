@@ -36,9 +36,6 @@ func (l limit) prefetch() int64 { return int64(l / 16) }
 // above prefetch, so that evicted records are not loaded again immediately.
 func (l limit) catchUp() int64 { return int64(l / 8) }
 
-// totalForLastIDs is the size of all data above which the caches of last IDs are deleted.
-func (l limit) totalForLastIDs() int64 { return int64(l / 2) }
-
 // totalForAppends is the size of all data, including data that cannot be evicted, that an append must not exceed.
 func (l limit) totalForAppends() int64 { return int64(l / 4 * 3) }
 

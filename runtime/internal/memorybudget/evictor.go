@@ -89,7 +89,7 @@ func (e *Evictor) cycle(ctx context.Context) (delay time.Duration, err error) {
 			errs = append(errs, fmt.Errorf("cannot evict archived records of %s: %w", s.Stream, err))
 		}
 	}
-	errs = append(errs, e.evictCatchUp(ctx, memory.CatchUp), e.evictLastIDs(ctx, memory))
+	errs = append(errs, e.evictCatchUp(ctx, memory.CatchUp))
 	err = errors.Join(errs...)
 	switch {
 	case p.full && p.err == nil:
@@ -146,19 +146,6 @@ func (e *Evictor) evictOlderHalf(ctx context.Context, s redislog.StreamMemory) e
 	}
 	e.Observer.Emit(notice.Trimmed{Stream: s.Stream, Through: result.Through, Removed: result.Removed})
 	return log.DropIndex(ctx) // nothing prunes the key index of a closed stream
-}
-
-// evictLastIDs deletes the streams' caches of last IDs if memory is short.
-func (e *Evictor) evictLastIDs(ctx context.Context, memory redislog.Memory) error {
-	if memory.Used <= e.limit.totalForLastIDs() {
-		return nil
-	}
-	for _, s := range memory.Live {
-		if err := e.Client.Log(s.Stream).DropLastIDs(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // evictCatchUp removes acknowledged records from the catch-up streams. If memory is short, it also removes
