@@ -191,14 +191,25 @@ func TestNewEntitySearchesTheArchiveOnceAndMissesNoRecord(t *testing.T) {
 		t.Errorf("the first command read the archive %d times", n)
 	}
 
-	_, _, err = counters.State(ctx, "bob") // finds no record
+	_, _, err = counters.State(ctx, "nobody")
 	check(t, err)
-	_, err = s.Key("bob").Append(ctx, evtlog.F(evtlog.DataField, "1"))
-	check(t, err)
-	trimAfterIfLast(t, s)
-	result, err := counters.Do(ctx, "bob", increment)
-	check(t, err)
-	if n := result.State(); n != 2 {
-		t.Errorf("the state contains %d of 2 events", n)
+	if n := reads.Load(); n != 2 {
+		t.Errorf("the first State read the archive %d times", n-1)
+	}
+
+	for key, events := range map[string][]int{"appends": {1}, "appends nothing": nil} {
+		result, err := counters.Do(ctx, key, func(n int) ([]int, error) {
+			if n > 0 {
+				return events, nil
+			}
+			// The key receives a record after the entity has found none.
+			_, err := s.Key(key).Append(ctx, evtlog.F(evtlog.DataField, "1"))
+			trimAfterIfLast(t, s)
+			return events, err
+		})
+		check(t, err)
+		if n := result.State(); n != 1+len(events) {
+			t.Errorf("after a command that %s, the state contains %d events", key, n)
+		}
 	}
 }

@@ -95,7 +95,10 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 		e.history = &history[S, E]{Entities: e.Entities, key: key, version: emptyVersion[S]()}
 	}
 	h := e.history
-	defer func() { h.lookups = nil }()
+	defer func() {
+		h.lookups = nil
+		h.loadedThrough = evtlog.ID{}
+	}()
 	fresh, err := h.prepare(t.ctx)
 	if err != nil {
 		return err
@@ -212,7 +215,7 @@ func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (duplicate bo
 	if requestID := t.calls[0].requestID; requestID != "" && !t.calls[0].duplicate {
 		duplicate, last, err = e.log.FindRequest(t.ctx, h.key, requestID)
 	} else if !fresh {
-		last, err = e.log.Last(t.ctx, h.key)
+		last, err = h.readLast(t.ctx)
 	}
 	if err != nil {
 		return duplicate, err

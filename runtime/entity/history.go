@@ -79,8 +79,9 @@ type history[S, E any] struct {
 
 	// caughtUp is true if the latest replay reached the end of the log or of the archive.
 	caughtUp bool
-	// emptyThrough is a watermark up to which the key is known to have no record, or zero.
-	emptyThrough evtlog.ID
+	// loadedThrough is the watermark up to which the current turn has loaded the key, or zero. The turn
+	// need not search that part of the log again.
+	loadedThrough evtlog.ID
 	// replayEpoch is the epoch in which an unfinished catchUp has applied records, or nil.
 	replayEpoch *string
 	// checkedRemovals is the stream's expiry and erasure progress when the first record was last
@@ -139,16 +140,31 @@ func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
 	}
 	h.caughtUp = true
 	h.durableID = h.last
-	if h.count == 0 {
-		h.emptyThrough = end
-	}
+	h.loadedThrough = end
 	return false, nil
+}
+
+// readLast returns the ID of the key's newest record in the log.
+func (h *history[S, E]) readLast(ctx context.Context) (evtlog.ID, error) {
+	if h.loadedThrough.IsZero() {
+		return h.log.Last(ctx, h.key)
+	}
+	if _, err := h.log.Sync(ctx); err != nil {
+		return evtlog.ID{}, err
+	}
+	for record, err := range h.log.Read(ctx, h.key, evtlog.Window{After: h.loadedThrough, To: evtid.Max, Reverse: true, Limit: 1}) {
+		if tier.AsGap(err) != nil {
+			return h.log.Last(ctx, h.key)
+		}
+		return record.ID, err
+	}
+	return h.last, nil
 }
 
 // lastRecord returns the precondition for appending to the state.
 func (h *history[S, E]) lastRecord() entitylog.LastRecord {
 	if h.count == 0 {
-		return entitylog.LastRecord{EmptyThrough: h.emptyThrough}
+		return entitylog.LastRecord{EmptyThrough: h.loadedThrough}
 	}
 	return entitylog.LastRecord{ID: h.last}
 }

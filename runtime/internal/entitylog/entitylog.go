@@ -58,7 +58,7 @@ type Log interface {
 	Sync(ctx context.Context) (epoch string, err error)
 
 	// CommittedEnd returns the archive's watermark if the stream uses Commit, and otherwise the zero ID.
-	// A Read up to that ID does not use Redis, and no recovery can undo its records.
+	// A Read up to that ID is served by the archive, and no recovery can undo its records.
 	CommittedEnd(ctx context.Context) (evtlog.ID, error)
 	// Last returns the newest ID of a key, or the zero ID.
 	Last(ctx context.Context, key string) (evtlog.ID, error)
