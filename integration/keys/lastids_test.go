@@ -171,7 +171,9 @@ func TestAppendsToOtherKeysDoNotStarveIfLast(t *testing.T) {
 		}
 	})
 	id := appendAfter(t, s.Key("ada"), last).Entry()
-	wait.For(t, "trims to resume", func() bool { return srv.Do("EVAL", "return #redis.call('XRANGE', KEYS[1], '-', ARGV[1])", "1", name.Key(), id) == ":0" })
+	wait.For(t, "trims to resume", func() bool {
+		return srv.Do("EVAL", "return #redis.call('XRANGE', KEYS[1], '-', ARGV[1])", "1", name.Key(), id) == ":0"
+	})
 }
 
 func TestNewEntitySearchesTheArchiveOnceAndMissesNoRecord(t *testing.T) {
