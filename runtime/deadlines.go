@@ -43,8 +43,8 @@ func (rt *Runtime) onClockAdvance(ctx context.Context) error {
 	return rt.removeAgedRecords(ctx)
 }
 
-// drainDeadlines fires the deadlines that have passed. It returns the ID of each scheduled stream's
-// last record before that.
+// drainDeadlines fires the deadlines that have passed. For each stream with deadlines, it returns the
+// ID that was the newest before it fired that stream's deadlines.
 func (rt *Runtime) drainDeadlines(ctx context.Context) (ends []evtlog.ID, err error) {
 	for _, s := range rt.scheduledStreams() {
 		end, err := s.drainDeadlines(ctx)

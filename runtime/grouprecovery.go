@@ -51,8 +51,8 @@ func (s *Stream) withGroups(ctx context.Context, use func() error) error {
 
 var errGroupsRestored = fmt.Errorf("%w: Redis may have lost data during the call; try again", evtlog.ErrUnavailable)
 
-// checkGroupsSince returns an error if Redis may have lost data since awaitGroups returned before. It
-// replaces withGroups for work that cannot be repeated.
+// checkGroupsSince returns an error if Redis may have lost data since the given state, which is a
+// result of awaitGroups. Use it instead of withGroups for work that cannot be repeated.
 func (s *Stream) checkGroupsSince(ctx context.Context, before redislog.State) error {
 	after, err := s.awaitGroups(ctx)
 	if err != nil {

@@ -114,7 +114,7 @@ func (w *worker) archiveBatch(ctx context.Context, batch redislog.Batch) error {
 	return nil
 }
 
-// readBatch returns the next records to archive, or errRestartCycle if the epoch of in has ended. It
+// readBatch returns the next records to archive, or errRestartCycle if in.Epoch has ended. It
 // reports and omits records from other Redis clients that have no valid evtlog ID or are too large for
 // the archive.
 func (w *worker) readBatch(ctx context.Context, in redislog.State, after evtid.ID) (batch redislog.Batch, err error) {

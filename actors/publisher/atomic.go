@@ -34,7 +34,8 @@ const (
 	// and staleReadTimeout has passed since the first of those reads.
 	maxStaleReads    = 5
 	staleReadTimeout = 3 * time.Second
-	// After a stale read, trims are delayed for trimDelayFactor times its duration, up to maxTrimDelay.
+	// After a stale read, trims are delayed for trimDelayFactor times the duration of that read, up to
+	// maxTrimDelay.
 	trimDelayFactor = 3
 	maxTrimDelay    = 30 * time.Second
 	// maxRecoveries is how often one append waits for a recovery before it is rejected.

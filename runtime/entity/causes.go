@@ -43,7 +43,7 @@ func causeOf(record evtlog.Record) (c cause, ok bool) {
 
 // causeCache holds a bounded part of the causes that a key has received from one source.
 type causeCache struct {
-	// Recent contains the highest IDs, which decide new deliveries and ordinary redeliveries.
+	// Recent contains the highest IDs, which suffice to tell a new delivery from an ordinary redelivery.
 	Recent idRange `json:"recent"`
 	// scanned surrounds the last ID that required a scan of the key's records, typically after a
 	// seek. It is not part of a snapshot.
@@ -87,8 +87,9 @@ func (r *idRange) search(id evtlog.ID) (at int, found bool) {
 	return slices.BinarySearchFunc(r.IDs, id, evtlog.ID.Compare)
 }
 
-// add inserts id if the range covers it. To stay within limit, the range shrinks towards focus. It
-// keeps mostly IDs above focus, because a group delivers those next.
+// add inserts id if the range covers it. If the range then exceeds limit IDs, add drops the lowest or
+// the highest ID, and narrows the bounds to match. It keeps mostly IDs above focus, because a group
+// delivers those next.
 func (r *idRange) add(id, focus evtlog.ID, limit int) {
 	if !r.covers(id) {
 		return

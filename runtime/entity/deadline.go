@@ -111,9 +111,10 @@ func (d *draft[S, E]) checkExpiry(previous time.Time) error {
 	return fmt.Errorf("the deadline %s would never fire, because the key's first record expires at %s; choose an earlier deadline, or raise the stream's Expire", formatTime(d.deadline), formatTime(expiry))
 }
 
-// markDeadline adds a mark to the draft's last record if the deadline has changed. The scheduler may
-// know either the marked deadline or that of the previous state. The two differ after a plain append
-// to the key, and after a change of the Deadline function.
+// markDeadline adds a mark to the draft's last record if the deadline has changed. It compares the new
+// deadline with both the key's last mark and the deadline of the previous state, because the
+// scheduler's timer may be set to either time. The two times can differ after a plain append to the
+// key, and after a change of the Deadline function.
 func (d *draft[S, E]) markDeadline() {
 	at := deadlines.Millis(d.deadline)
 	unchanged := at == d.base.marked.At && d.deadline.Equal(d.baseDeadline)

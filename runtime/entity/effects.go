@@ -31,7 +31,7 @@ var (
 // DoFor is like [Entities.Do], but applies the effect of a delivered record exactly once. Call it
 // from the handler of a consumer group, and return its error so that the record is redelivered.
 //
-// An effect is identified by key, d.Stream, d.ID and the name effect. If an earlier call in any
+// An effect is identified by key, d.Stream, d.ID and the effect parameter. If an earlier call in any
 // process or group has written that effect, DoFor writes nothing and sets Result.Duplicate. This
 // holds after any redelivery, seek or dead-letter retry, and for any order of deliveries.
 //
@@ -105,7 +105,7 @@ func (h *history[S, E]) markDuplicates(ctx context.Context, calls []*call[S, E])
 			effects = append(effects, c)
 		}
 	}
-	// In this order, one scan serves all the causes in its range.
+	// Sort by ID, so that the range that one scan of the log caches also answers the next lookups.
 	slices.SortFunc(effects, func(a, b *call[S, E]) int { return a.cause.id.Compare(b.cause.id) })
 	for _, c := range effects {
 		found, err := h.lookUp(ctx, c.cause)

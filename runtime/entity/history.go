@@ -125,7 +125,8 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 }
 
 // load replays the key's records. With Commit, it reads only the archive, which contains every
-// acknowledged record. The state is then not fresh, and the next append or check finds any newer record.
+// acknowledged record. In that case fresh is false, because Redis may contain newer records, which the
+// next append or check of the key's last ID detects.
 func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
 	end, err := h.log.CommittedEnd(ctx)
 	if err != nil {

@@ -127,7 +127,8 @@ func (v *View[V]) status(ctx context.Context) (logStatus, error) {
 	return logStatus{end: end, epoch: epoch, removals: removals}, err
 }
 
-// isIntact reports whether the log still contains the records of p, provided that it contains the last.
+// isIntact reports whether the log still contains the records that p was built from. It assumes that
+// the record p.last exists, which replay verifies.
 func (v *View[V]) isIntact(ctx context.Context, p *projection[V], now logStatus) (bool, error) {
 	lost := now.epoch != p.checked.epoch || now.end.Less(p.last)
 	erased := now.removals.Erasures != p.checked.removals.Erasures

@@ -67,8 +67,9 @@ const (
 	Discard
 )
 
-// Hold decides about the record id. read is a state from before the record was read, and now is a
-// later state. The watermark alone proves nothing, because in another epoch it can pass a lost record.
+// Hold decides whether a reader may deliver the record with the given ID. read is a state from before
+// the record was read, and now is a later state. The watermark alone proves nothing, because in another
+// epoch it can pass a lost record.
 func Hold(read, now redislog.State, id evtid.ID) Verdict {
 	switch {
 	case !now.Continues(read):

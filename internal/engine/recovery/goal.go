@@ -23,7 +23,7 @@ type goal struct {
 	// settings are nil if any settings will do. replace allows them to overwrite stored settings.
 	settings *redislog.Settings
 	replace  bool
-	// watermark must be published.
+	// watermark is the ID that the published watermark must have reached.
 	watermark  evtid.ID
 	initialise initialisation
 }

@@ -22,7 +22,7 @@ const (
 	replyTimeout = 6 * time.Second
 	// pollInterval is the time between two checks while another process recovers the stream.
 	pollInterval = 20 * time.Millisecond
-	// peerTimeout is how long a call waits for that in a process without the archive.
+	// peerTimeout is how long a process without the archive waits for another process to recover the stream.
 	peerTimeout = 5 * time.Second
 )
 
@@ -34,8 +34,8 @@ type Stored struct {
 }
 
 // Snapshots stores a stream's group positions and settings in the archive. Package
-// runtime/internal/positions implements it. The writes return [evtlog.ErrRecovering] if the epoch
-// of in has ended or another process has interfered.
+// runtime/internal/positions implements it. The writes return [evtlog.ErrRecovering] if in.Epoch has
+// ended or another process has interfered.
 type Snapshots interface {
 	// Stored reads the newest snapshot.
 	Stored(ctx context.Context) (Stored, error)
@@ -58,9 +58,10 @@ type Config struct {
 	// stored settings.
 	OnlyWriter bool
 
-	// A dead-letter stream is initialised only by its first record, so a process without the archive
-	// cannot wait for it. Instead, each stream recovers its dead-letter stream first, and such a
-	// process waits for that source stream. Dead and Source may be nil.
+	// Dead returns the Recoverer of this stream's dead-letter stream. For a dead-letter stream, Source is
+	// the Recoverer of the original stream. Both may be nil. A dead-letter stream has no epoch until its
+	// first record, so a process without the archive cannot wait for it to become ready. That process
+	// waits for Source instead, which recovers its dead-letter stream first.
 	Dead   func() *Recoverer
 	Source *Recoverer
 
@@ -77,7 +78,8 @@ type Recoverer struct {
 	log    *redislog.Log
 	stream evtlog.StreamName
 
-	// verified is the identity in Redis that the archive was last found to have.
+	// verified is the archive identity that last passed verification. While Redis stores the same
+	// identity, verifyIdentity need not read the archive.
 	verified atomic.Pointer[string]
 	// observed are the settings that the actor last found in Redis.
 	observed atomic.Pointer[redislog.Settings]
@@ -135,7 +137,7 @@ func (r *Recoverer) HasArchive(s redislog.State) bool {
 }
 
 // Sync is like [Recoverer.AwaitReadable], and also makes the published watermark equal to the
-// archive's. The result is not ready only if the stream exists neither in Redis nor in the archive.
+// archive's. The returned state is ready unless the stream exists neither in Redis nor in the archive.
 // Sync needs the archive.
 func (r *Recoverer) Sync(ctx context.Context) (redislog.State, error) {
 	g := r.ownGoal(ifInRedis)

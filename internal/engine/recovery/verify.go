@@ -64,9 +64,9 @@ func (r *Recoverer) checkArchive(ctx context.Context, state redislog.State, g go
 	return archived, g.checkSettings(r.stream, storedSettings(state, archived))
 }
 
-// checkOverlap protects a stream that was never archived, and therefore has no identity, from another
-// deployment's archive. A recovery would hide the stream's records up to that archive's watermark, so
-// the archive must contain the oldest of them.
+// checkOverlap detects another deployment's archive when Redis stores no archive identity, as for a
+// stream that was never archived. After a recovery, readers ignore the records in Redis up to the
+// archive's watermark, so checkOverlap fails unless the archive contains the oldest of those records.
 func (r *Recoverer) checkOverlap(ctx context.Context, state redislog.State, archived archiveState) error {
 	if state.Phase != redislog.Missing || state.Settings.Archive != "" || !state.Published.IsZero() {
 		return nil

@@ -66,8 +66,8 @@ func parseCommand(words []string, tables ...map[string]handler) (command, error)
 	return command{}, errorReply(fmt.Sprintf("ERR unknown command '%.64s': the in-process Redis has only the commands that evtlog needs", words[0]))
 }
 
-// call runs the command, and overwrites a to parse the arguments. The reply can be an errorReply, or a
-// *blockedRead that still refers to a.
+// call runs the command. The parameter a is scratch space for parsing, which call overwrites. The reply
+// can be an errorReply, or a *blockedRead that still refers to that scratch space.
 func (cmd command) call(c *client, a *arguments) any {
 	*a = arguments{words: cmd.args}
 	reply, err := cmd.handler(c, a)

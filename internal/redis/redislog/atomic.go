@@ -67,7 +67,8 @@ type AtomicRequest struct {
 	// Key is the record key to which the precondition applies, or "" for the whole stream.
 	Key string
 	// EmptyThrough, if not zero, is a watermark up to which the caller has found no record of Key in the
-	// archive. It saves a new key the outcome [Verify].
+	// archive. It lets the first append to a key avoid the outcome [Verify], which would make the caller
+	// search the archive again.
 	EmptyThrough evtid.ID
 	// Window is how long the idempotency key is remembered.
 	Window time.Duration

@@ -8,8 +8,9 @@ import (
 )
 
 // The reads in this file are followed by the epoch check in the same round trip. For an archived
-// stream, a result is valid only if its State continues a state from before the call. A stream
-// without any trace of an archive costs no script, and only the Phase of its State is set.
+// stream, a result is valid only if the stream stayed ready in one epoch, which the caller must check
+// with [State.Continues]. If nothing indicates that the stream has an archive, the check runs no
+// script, and sets only State.Phase.
 
 // PageQuery selects one page of records. To and Limit must be set.
 type PageQuery struct {

@@ -140,7 +140,7 @@ func (l *Log) evalReady(script *redis.Script, keys []string, args ...any) comman
 	return l.evalChecked(l.epochRequirement(), script, keys, args)
 }
 
-// evalIn returns a command that fails with [evtlog.ErrRecovering] if the epoch of in has ended.
+// evalIn returns a command that fails with [evtlog.ErrRecovering] if in.Epoch has ended.
 func (l *Log) evalIn(in State, script *redis.Script, keys []string, args ...any) command {
 	return l.evalChecked(cmp.Or(in.Epoch, "ended"), script, keys, args)
 }
@@ -203,9 +203,9 @@ func (l *Log) ForgetWatermark(ctx context.Context) error {
 	return l.exec(ctx, "delete the watermark of", command{"DEL", l.stream.Archived()}, nil)
 }
 
-// PublishWatermark raises the published watermark to w, after the records that were read in the
-// ready state in have been archived. It returns [evtlog.ErrRecovering] if the epoch or the published
-// watermark has changed since.
+// PublishWatermark raises the published watermark to w. Call it after archiving a batch, and pass the
+// ready state in which the batch was read. It returns [evtlog.ErrRecovering] if the epoch or the
+// published watermark has changed since that state.
 func (l *Log) PublishWatermark(ctx context.Context, in State, w evtid.ID) error {
 	return l.publish(ctx, in, w)
 }

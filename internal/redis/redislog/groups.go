@@ -268,7 +268,7 @@ func groupState(ids []string) (g GroupState, err error) {
 	return g, nil
 }
 
-// AckIn acknowledges a record, and reports whether it was pending. If the epoch of in has ended, AckIn
+// AckIn acknowledges a record, and reports whether it was pending. If in.Epoch has ended, AckIn
 // changes nothing and returns [evtlog.ErrRecovering].
 func (g *Group) AckIn(ctx context.Context, in State, id evtid.ID) (pending bool, err error) {
 	cmd := g.log.evalIn(in, ackScript, g.log.memberKeys(g.name), g.name, id.Entry())

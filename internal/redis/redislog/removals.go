@@ -26,7 +26,7 @@ type Removals struct {
 //
 // AcceptRemovals raises the trim mark over the archived part of the span, so that groups which have
 // not reached those records receive them from the archive. A group that has passed them is not moved
-// back. The error is [evtlog.ErrRecovering] if the ready state in is out of date.
+// back. The error is [evtlog.ErrRecovering] if the given state, which must be ready, is out of date.
 func (l *Log) AcceptRemovals(ctx context.Context, in State) (r Removals, err error) {
 	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), LastIDsKey(l.stream)}
 	cmd := l.evalIn(in, removalsScript, keys, textOf(in.Published), positionOf(in.Published), l.stream.CatchUpStream(""))

@@ -86,14 +86,16 @@ func (s rowSet) insert(key, stored, below []byte) error {
 	size := rowBytes(key, stored)
 	limit := stagingLimit(size, s.main.Tx().DB().Info().PageSize)
 	if limit == 0 {
-		// The main bucket fills its pages only if it receives the rows in order.
+		// Move the staged rows first, because the main bucket fills its pages only if it receives the rows in
+		// order.
 		if err := s.moveStaged(nil); err != nil {
 			return err
 		}
 		return s.main.Put(key, stored)
 	}
 	if s.stagedBytes()+size > limit {
-		// The key index often replaces its newest row, which changes the link of the preceding row.
+		// Keep the preceding row staged, where it is cheap to rewrite. The key index often replaces its
+		// newest row, which changes the link of the preceding row.
 		if err := s.moveStaged(below); err != nil {
 			return err
 		}

@@ -263,7 +263,8 @@ func (w *worker) start(id evtlog.ID) {
 
 func (w *worker) finish(u *wakeUp) {
 	w.slots.remove(u, time.Now())
-	// A single gap proves nothing, because Redis may have lost records in the middle of the entity's read.
+	// Drop the timer only after two ErrGap results in a row. The first can be temporary, because Redis may
+	// have lost records in the middle of the entity's read.
 	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
 	switch {
 	case u.err == nil:

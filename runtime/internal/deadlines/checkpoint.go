@@ -26,8 +26,9 @@ const (
 	partBytes    = 32_768 * timerBytes
 )
 
-// needsCheckpoint waits for at least as many records as there are timers, which keeps the cost of
-// checkpoints per record constant. It also waits for unmarkedThrough, which a checkpoint does not store.
+// needsCheckpoint reports whether a checkpoint is due. It requires at least as many new records as
+// there are timers, which keeps the cost of checkpoints per record constant. The index must also have
+// reached unmarkedThrough, because a checkpoint does not store that field.
 func (x *index) needsCheckpoint() bool {
 	return x.unsaved >= max(checkpointInterval, len(x.times)) && !x.through.Less(x.unmarkedThrough)
 }

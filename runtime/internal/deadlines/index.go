@@ -21,7 +21,8 @@ const (
 	persistentFailures = 3
 )
 
-// timer asks for the key of the record id to be woken at a time in Unix milliseconds.
+// timer schedules the wake-up of an entity. The time is in Unix milliseconds, and the ID names a record
+// whose key identifies the entity.
 type timer struct {
 	at int64
 	id evtlog.ID
@@ -88,7 +89,8 @@ func (x *index) remove(id evtlog.ID) {
 //
 // A plain append can change a deadline without a mark, and so can an event from before the entities
 // had a Deadline function. Both get a timer that is due immediately.
-// plain maps keys to such records within one read, in which only a key's newest one needs a timer.
+// Only a key's newest unmarked record needs that timer, so the map plain tracks that record for each
+// key during one read of the log.
 func (x *index) add(r evtlog.Record, now time.Time, plain map[string]evtlog.ID) {
 	x.through = r.ID
 	x.unsaved++
@@ -164,7 +166,7 @@ func (x *index) failing() (n int, err error) {
 	return n, x.failures[oldest].last
 }
 
-// late counts the other timers that were due at least overdueAfter ago.
+// late counts the timers that were due at least overdueAfter ago, except those that fail persistently.
 func (x *index) late(now time.Time) (n int) {
 	limit := now.Add(-overdueAfter).UnixMilli()
 	count := func(t timer) (isLate bool) {

@@ -13,7 +13,7 @@ redis.call('HSET', epoch_key, 'epoch', ARGV[4], 'phase', 'diverged', 'rolled_bac
 -- The stream may be a new one, so the count of its removals starts again (see removals.go).
 if ARGV[7] == '0' then count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live)))) end
 
--- XSETID could also lower the last ID of an empty stream.
+-- Compare first, because on an empty stream XSETID would even lower the last ID.
 if less(last_id(live), archived) then redis.call('XSETID', live, archived) end
 if less(last_id(KEYS[3]), archived) then redis.call('XADD', KEYS[3], 'MAXLEN', 1, archived, 't', '') end
 

@@ -35,5 +35,5 @@ end
 
 local NOT_READY = {err = 'RECOVERING the stream has not been compared with its archive yet'}
 
--- After one write, Redis lets a script continue at its memory limit.
+-- Redis stops enforcing maxmemory for a script after its first write, so make a write that changes nothing.
 local function ignore_memory_limit() redis.call('HDEL', epoch_key, '') end

@@ -52,9 +52,9 @@ local function read_cursor()
   return '0-0'
 end
 
--- open_last_ids sets cached_through. It drops the cache of last IDs if the cache has missed entries,
--- because they were trimmed or are already indexed. While the index is being rebuilt, the cache is
--- ahead of the cursor.
+-- open_last_ids sets cached_through. It drops the cache of last IDs if the cache can no longer catch
+-- up: either the cache is behind the cursor, or its newest entry has left the stream. A cache that is
+-- ahead of the cursor is normal while the index is being rebuilt.
 local function open_last_ids(cursor)
   local id = redis.call('HGET', last_ids, '')
   cached_through = id
