@@ -26,17 +26,18 @@ type headlineRow struct{ name, workload, detail, suffix string }
 var headlineTables = []headlineTable{
 	{
 		intro: `**Embedded in a Go program.** Each command appends one small event to one of 10,000 keys, and evtlog syncs the event to disk before it replies.
-The other systems do the same, except that JetStream by default syncs every 2 minutes. For latency, a lower ratio is better.
+The other systems do the same, except that JetStream by default syncs every 2 minutes. A ratio is evtlog's figure divided by the other figure
+of the same run, so a ratio above 1 means that evtlog is faster in the throughput rows, but slower in the latency rows.
 
 | Workload | Compared with | evtlog | Other | Ratio (range) |`,
 		rows: []headlineRow{
 			{"embedded-commands", "Throughput, 64 callers", "NATS JetStream, syncing every write", "/s"},
-			{"embedded-commands-vs-sqlite", "", "SQLite", "/s"},
-			{"embedded-commands-vs-batched", "", "SQLite, batched transactions", "/s"},
-			{"embedded-commands-vs-default", "", "JetStream's default", "/s"},
+			{"embedded-commands-vs-sqlite", "Throughput, 64 callers", "SQLite", "/s"},
+			{"embedded-commands-vs-batched", "Throughput, 64 callers", "SQLite, batched transactions", "/s"},
+			{"embedded-commands-vs-default", "Throughput, 64 callers", "JetStream's default", "/s"},
 			{"embedded-latency", "Median latency, one caller", "JetStream, syncing every write", " µs"},
-			{"embedded-latency-vs-sqlite", "", "SQLite", " µs"},
-			{"embedded-latency-vs-default", "", "JetStream's default", " µs"},
+			{"embedded-latency-vs-sqlite", "Median latency, one caller", "SQLite", " µs"},
+			{"embedded-latency-vs-default", "Median latency, one caller", "JetStream's default", " µs"},
 			{"embedded-keys", "Throughput, 100,000 keys", "evtlog with 100 keys", "/s"},
 		},
 	},
@@ -45,10 +46,10 @@ The other systems do the same, except that JetStream by default syncs every 2 mi
 
 | Workload | Sync to disk | evtlog | NATS JetStream | Ratio (range) |`,
 		rows: []headlineRow{
-			{"pipeline", "Go library: 64 writers, one ordered consumer group, two live readers", "Every second", "/s"},
-			{"pipeline-commit", "Go library, with `Commit` durability", "Every write", "/s"},
-			{"pipeline-parquet", "Go library, with evtlog also writing Parquet", "Every second", "/s"},
-			{"pipeline-vs-default", "Go library, against JetStream's default settings", "evtlog: every second; JetStream: every 2 minutes", "/s"},
+			{"pipeline", "Own Redis: 64 writers, one ordered consumer group, two live readers", "Every second", "/s"},
+			{"pipeline-commit", "Own Redis, with `Commit` durability", "Every write", "/s"},
+			{"pipeline-parquet", "Own Redis, with evtlog also writing Parquet", "Every second", "/s"},
+			{"pipeline-vs-default", "Own Redis, against JetStream's default settings", "evtlog: every second; JetStream: every 2 minutes", "/s"},
 			{"serve-post", "Server: 64 connections, one event per request", "Every write", "/s"},
 			{"serve-post-vs-default", "Server, with default settings", "evtlog: every write; JetStream: every 2 minutes", "/s"},
 		},

@@ -12,6 +12,9 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
+// An effect consists of the records that one call of DoFor appends. Its cause is the delivered record,
+// and its source is that record's stream together with the effect's name.
+//
 // The last record of an effect names its cause, so a key's own records are its deduplication table.
 // The append's precondition makes the lookup and the write atomic across processes. causes.go
 // contains the cache that answers most lookups without reading the log.

@@ -177,7 +177,7 @@ func (p *procedure) diverge(ctx context.Context) error {
 	return p.reportUnarchived(ctx, suspect)
 }
 
-// restoreKeys restores the keys of the records in span that are within the idempotency window.
+// restoreKeys copies the unexpired idempotency keys of the records in span from the archive to Redis.
 func (p *procedure) restoreKeys(ctx context.Context, span redislog.Span) error {
 	if span.Empty() {
 		return nil

@@ -42,7 +42,8 @@ func rowSetOf(tx *bbolt.Tx, name []byte) rowSet {
 	return s
 }
 
-// A storedRow is a row as bbolt stores it, including its link. A nil key means that there is no row.
+// A storedRow is a row as bbolt stores it, including its link: a checksum that also covers the next
+// row's key, so that a missing row is detected. A nil key means that there is no row.
 type storedRow struct {
 	key, stored []byte
 	// bucket is the bucket that contains the row.
