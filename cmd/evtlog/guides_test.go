@@ -25,6 +25,9 @@ import (
 // recipeBlock finds the configurations and the commands of a guide.
 var recipeBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(.*?)```")
 
+// defaultServerURL matches the server's address in a guide, but not a test's port such as 44379.
+var defaultServerURL = regexp.MustCompile(`http://127\.0\.0\.1:4437\b`)
+
 // groupWorker records the IDs that are pushed to each URL path.
 type groupWorker struct {
 	mu  sync.Mutex
@@ -128,7 +131,7 @@ func (r *recipe) blocks(guide, heading string) [][]string {
 // run runs one command line of a guide, and checks its result.
 func (r *recipe) run(line string) {
 	r.t.Helper()
-	line = strings.ReplaceAll(line, "http://127.0.0.1:4437", r.server.url)
+	line = defaultServerURL.ReplaceAllLiteralString(line, r.server.url)
 	switch words := strings.Fields(line); {
 	case words[0] == "redis-server": // newRecipe has started both Redis servers
 	case words[0] != "evtlog":
