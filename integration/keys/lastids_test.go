@@ -133,7 +133,9 @@ func TestCacheOfLastIDsIsBounded(t *testing.T) {
 	if ttl, _ := strconv.Atoi(srv.Do("PTTL", cache)[1:]); ttl <= 0 {
 		t.Errorf("the cache has a TTL of %d ms", ttl)
 	}
-	srv.Do("EVAL", "for i = 1, 200000 do redis.call('HSET', KEYS[1], i, '') end return 0", "1", cache)
+	for part := range 100 { // a single script would block Redis for long enough to look like an outage
+		srv.Do("EVAL", "for i = 1, 2000 do redis.call('HSET', KEYS[1], ARGV[1] .. ' ' .. i, '') end return 0", "1", cache, strconv.Itoa(part))
+	}
 	appendAfter(t, s.Key("bob"), none)
 	if size := srv.Do("HLEN", cache); size != ":0" {
 		t.Errorf("HLEN replied %s", size)
