@@ -168,6 +168,22 @@ func TestOnlyThePendingRecordIsRedelivered(t *testing.T) {
 	})
 }
 
+// A record of another Redis client has no matching id field, and its restored copy must not gain one.
+func TestRestoredRecordOfAnotherClientIsUnchanged(t *testing.T) {
+	w := newTestEnv(t)
+	p, ids := startCaughtUp(w, 1)
+	foreign := ids[0].Next()
+	w.redis.Do("XADD", name.Key(), foreign.Entry(), "id", "theirs")
+	replayWithFailure(p, append(ids, foreign), errFails)
+	p.archiveAndTrim()
+	p.crash()
+	w.wipe()
+	d := w.start().expect(plain, foreign).all()[0]
+	if !d.Unbranded || !slices.Equal(d.Fields, []evtlog.Field{evtlog.F("id", "theirs")}) {
+		t.Errorf("the delivery is %+v", d)
+	}
+}
+
 func TestRetriedDeadLetterThatWaitsIsRedelivered(t *testing.T) {
 	afterEachLoss(t, func(p *process, ids []evtid.ID) {
 		replayWithFailure(p, ids, evtlog.Dead("bad"))

@@ -466,11 +466,11 @@ func (w *workload) savePositions() {
 }
 
 func (w *workload) restorePositions() {
-	r := redislog.Restore{Next: w.recentID(), Records: map[evtid.ID][]evtlog.Field{}}
+	r := redislog.Restore{Next: w.recentID(), Records: map[evtid.ID]evtlog.Record{}}
 	r.Prev, _ = w.log.PositionsVersion(w.ctx)
 	r.Erasures, _ = w.log.Erasures(w.ctx)
 	for _, record := range w.archived {
-		r.Records[record.ID] = record.Fields
+		r.Records[record.ID] = record
 	}
 	switch w.IntN(8) {
 	case 0:

@@ -230,7 +230,7 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 	err = l.with(ctx, "fill catch-up stream of "+g.Group, func(s *session) error {
 		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
-			s.sendRecord([]string{"XADD", catchUp, "NOMKSTREAM"}, rec.ID, rec.Fields)
+			s.sendCopy(catchUp, rec)
 		}
 		s.send(command{"RENAME", aside, catchUp}, command{"EXEC"})
 		replies, err := s.receive(len(records) + 4)

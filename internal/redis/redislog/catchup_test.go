@@ -3,6 +3,7 @@ package redislog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -328,5 +329,32 @@ func TestWidePendingEntryMoves(t *testing.T) {
 	entries, err := m.ReadPending(true, evtid.ID{}, 10)
 	if err != nil || len(entries) != 1 || len(entries[0].Fields) != 3900 {
 		t.Fatalf("%d entries, %v", len(entries), err)
+	}
+}
+
+// A record of another Redis client has no matching id field, and its copy must not gain one.
+func TestFillKeepsUnbrandedRecordsUnchanged(t *testing.T) {
+	t.Parallel()
+	_, l := realLog(t)
+	fill(t, l, 1, 3)
+	createGroup(t, l, "g", Oldest())
+	m := readerOf(t, l, "g", "m")
+	trim(t, l, 3)
+	records := []evtlog.Record{
+		{ID: at(1), Fields: []evtlog.Field{evtlog.F("n", "1")}, Unbranded: true},
+		{ID: at(2), Fields: []evtlog.Field{evtlog.F("id", "theirs"), evtlog.F("n", "2")}, Unbranded: true},
+		{ID: at(3), Fields: []evtlog.Field{evtlog.F("n", "3")}},
+	}
+	if done, err := l.Fill(t.Context(), onlyLaggingGroup(t, l), records); err != nil || !done {
+		t.Fatal(done, err)
+	}
+	entries, err := m.ReadNew(10, 0)
+	if err != nil || len(entries) != len(records) {
+		t.Fatalf("%d entries, %v", len(entries), err)
+	}
+	for i, want := range records {
+		if got := entries[i].Record; got.Unbranded != want.Unbranded || !slices.Equal(got.Fields, want.Fields) {
+			t.Errorf("the group read %+v, want %+v", got, want)
+		}
 	}
 }

@@ -335,8 +335,8 @@ type Restore struct {
 	// Postponed contains the groups whose positions will be restored later. Only their paused state
 	// and delay are restored now, and [GroupPositions.Lost] lists them until then.
 	Postponed map[string]Position
-	// Records has the fields of each unfinished record of Groups.
-	Records map[evtid.ID][]evtlog.Field
+	// Records contains each unfinished record of Groups.
+	Records map[evtid.ID]evtlog.Record
 }
 
 // restoredMember owns the restored records that had no owner.
@@ -379,13 +379,11 @@ func (l *Log) RestorePositions(ctx context.Context, in State, r Restore) (ok boo
 	return true, nil
 }
 
-func appendUnfinished(args []any, u Unfinished, fields []evtlog.Field) []any {
+func appendUnfinished(args []any, u Unfinished, r evtlog.Record) []any {
 	if u.Member == "" {
 		u.Member = restoredMember
 	}
-	args = append(args, u.ID.Entry(), u.Member, u.Attempts, 2+2*len(fields), evtlog.IDField, u.ID.String())
-	for _, f := range fields {
-		args = append(args, f.Name, f.Value)
-	}
-	return args
+	body := originalBody(r)
+	args = append(args, u.ID.Entry(), u.Member, u.Attempts, len(body))
+	return append(args, body...)
 }

@@ -67,6 +67,28 @@ func (s *session) sendRecord(head []string, id evtid.ID, fields []evtlog.Field) 
 	s.SendEncoded(func(out []byte) []byte { return appendRecord(out, head, id, fields) })
 }
 
+// sendCopy buffers an XADD that copies an archived record to an existing stream.
+func (s *session) sendCopy(key string, r evtlog.Record) {
+	if r.Unbranded {
+		s.send(append(command{"XADD", key, "NOMKSTREAM", r.ID.Entry()}, originalBody(r)...))
+		return
+	}
+	s.sendRecord([]string{"XADD", key, "NOMKSTREAM"}, r.ID, r.Fields)
+}
+
+// originalBody returns the names and values with which a record was first added to Redis. If another
+// client wrote the record without a matching id field, a copy must not gain that field either.
+func originalBody(r evtlog.Record) []any {
+	body := make([]any, 0, 2+2*len(r.Fields))
+	if !r.Unbranded {
+		body = append(body, evtlog.IDField, r.ID.String())
+	}
+	for _, f := range r.Fields {
+		body = append(body, f.Name, f.Value)
+	}
+	return body
+}
+
 func appendRecord(out []byte, head []string, id evtid.ID, fields []evtlog.Field) []byte {
 	out = appendLength(out, '*', len(head)+3+2*len(fields))
 	for _, word := range head {

@@ -67,7 +67,7 @@ func (k *Keeper) restore(ctx context.Context, in redislog.State, r redislog.Rest
 		return err
 	}
 	r.Postponed = map[string]redislog.Position{}
-	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: watermark, fields: map[evtid.ID][]evtlog.Field{}}
+	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: watermark, byID: map[evtid.ID]evtlog.Record{}}
 	for _, group := range slices.Sorted(maps.Keys(r.Groups)) {
 		_, isStored := k.newest.Groups[group]
 		if isStored && records.bytes >= bytesPerRestore {
@@ -80,7 +80,7 @@ func (k *Keeper) restore(ctx context.Context, in redislog.State, r redislog.Rest
 			return err
 		}
 	}
-	r.Records = records.fields
+	r.Records = records.byID
 	restored, err := k.cfg.Log.RestorePositions(ctx, in, r)
 	if err != nil {
 		return err
@@ -133,9 +133,9 @@ type unfinishedRecords struct {
 	stream    evtlog.StreamName
 	watermark evtid.ID
 
-	fields map[evtid.ID][]evtlog.Field
-	bytes  int
-	lost   []notice.Lost
+	byID  map[evtid.ID]evtlog.Record
+	bytes int
+	lost  []notice.Lost
 }
 
 // load reads a group's unfinished records, and returns the position without the records that the
@@ -172,7 +172,7 @@ func nearbyRecords(list []redislog.Unfinished, watermark evtid.ID) []redislog.Un
 	return list[:n]
 }
 
-// readBatch loads the fields of the records in batch, and returns the records that it found in the
+// readBatch loads the records in batch, and returns those that it found in the
 // archive. If it reaches maxRestoredBytes, stoppedAt is the first record that it did not load.
 func (u *unfinishedRecords) readBatch(ctx context.Context, group string, batch []redislog.Unfinished) (found []redislog.Unfinished, stoppedAt evtid.ID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
@@ -198,7 +198,7 @@ func (u *unfinishedRecords) readBatch(ctx context.Context, group string, batch [
 		if u.bytes > maxRestoredBytes {
 			return found, r.ID, nil
 		}
-		u.fields[r.ID] = r.Fields
+		u.byID[r.ID] = r
 		found = append(found, batch[i])
 	}
 	return found, evtid.ID{}, nil
