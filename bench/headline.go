@@ -26,8 +26,8 @@ type headlineRow struct{ name, workload, detail, suffix string }
 var headlineTables = []headlineTable{
 	{
 		intro: `**Embedded in a Go program.** Each command appends one small event to one of 10,000 keys, and evtlog syncs the event to disk before it replies.
-The other systems do the same, except that JetStream by default syncs every 2 minutes. A ratio is evtlog's figure divided by the other figure
-of the same run, so a ratio above 1 means that evtlog is faster in the throughput rows, but slower in the latency rows.
+The other systems also sync before they reply, except for JetStream's default, which syncs every 2 minutes. The ratio is evtlog's figure
+divided by the other figure, so a higher ratio favours evtlog for throughput, and a lower ratio favours evtlog for latency.
 
 | Workload | Compared with | evtlog | Other | Ratio (range) |`,
 		rows: []headlineRow{
@@ -46,7 +46,7 @@ of the same run, so a ratio above 1 means that evtlog is faster in the throughpu
 
 | Workload | Sync to disk | evtlog | NATS JetStream | Ratio (range) |`,
 		rows: []headlineRow{
-			{"pipeline", "Own Redis: 64 writers, one ordered consumer group, two live readers", "Every second", "/s"},
+			{"pipeline", "Own Redis: 64 writers, one ordered consumer group, two followers", "Every second", "/s"},
 			{"pipeline-commit", "Own Redis, with `Commit` durability", "Every write", "/s"},
 			{"pipeline-parquet", "Own Redis, with evtlog also writing Parquet", "Every second", "/s"},
 			{"pipeline-vs-default", "Own Redis, against JetStream's default settings", "evtlog: every second; JetStream: every 2 minutes", "/s"},

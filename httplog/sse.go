@@ -56,7 +56,8 @@ var errResponseEnded = errors.New("the event stream has ended")
 // because a new iterator may have to verify its offset in the log.
 //
 // It returns a page that the caller must send: an empty page when a heartbeat is due, or the first
-// page of a backlog, so that no read-ahead stays in memory while a slow client receives that page.
+// page of a backlog. Returning ends the iterator, which frees the records that the iterator has already
+// read, before a slow client receives that page.
 func (h *Handler) sendWhileUpToDate(ctx context.Context, q *readRequest, out *httpio.Events) (runtime.Page, error) {
 	untilHeartbeat, cancel := context.WithTimeout(ctx, heartbeatInterval)
 	defer cancel()

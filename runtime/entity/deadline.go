@@ -30,8 +30,8 @@ func (es *Entities[S, E]) wake(ctx context.Context, key string) (next int64, las
 }
 
 // fireOverdue appends the events of the deadlines that have passed, and returns errRedraft if it has
-// written any. These events need their own append, because sharing one with a refused DoOnce would
-// consume the request ID.
+// written any. These events need their own append. If they shared the append of a DoOnce call, they would
+// store its request ID even if its command returned an error, and a retry would count as a duplicate.
 func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) error {
 	if e.cfg.Deadline == nil {
 		return nil
@@ -54,7 +54,7 @@ func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) er
 
 // addOverdue fills an empty draft with the events of as many overdue deadlines as fit into one append.
 func (d *draft[S, E]) addOverdue() error {
-	if d.base.count == 0 { // a key without records has no deadline, or a read could recreate an erased key
+	if d.base.count == 0 { // never fire for a key without records, because even a read could then recreate an erased key
 		return nil
 	}
 	err := d.run(nil, func() error {
@@ -113,8 +113,8 @@ func (d *draft[S, E]) checkExpiry(previous time.Time) error {
 
 // markDeadline adds a mark to the draft's last record if the deadline has changed. It compares the new
 // deadline with both the key's last mark and the deadline of the previous state, because the
-// scheduler's timer may be set to either time. The two times can differ after a plain append to the
-// key, and after a change of the Deadline function.
+// scheduler's timer may be set to either time. The two times can differ if the key has a record that
+// no entity wrote, or if the Deadline function has changed.
 func (d *draft[S, E]) markDeadline() {
 	at := deadlines.Millis(d.deadline)
 	unchanged := at == d.base.marked.At && d.deadline.Equal(d.baseDeadline)

@@ -56,7 +56,8 @@ var (
 //
 // DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
 //
-//   - [evtlog.ErrGap]: d is so old that an earlier effect may have expired or been trimmed.
+//   - [evtlog.ErrGap]: d is so old that an earlier effect may have expired or been trimmed. A retry
+//     cannot succeed, so return [evtlog.Dead] from the handler instead of this error.
 //   - [evtlog.ErrNotArchived]: d is no longer in its stream, for example because Redis lost it.
 //   - [evtlog.ErrTooLarge]: the key already has 64 other pairs of source stream and effect name.
 //   - [*evtlog.ConfigError]: the stream of d is not open, or either stream uses ExternalArchive.
@@ -185,7 +186,7 @@ func (d *draft[S, E]) checkNewEffect(c cause) error {
 	// An effect is never older than its cause, but the IDs of two streams have no order within a millisecond.
 	removed := d.removedThrough
 	if !removed.IsZero() && c.id.UnixMilli() <= removed.UnixMilli() {
-		return fmt.Errorf("%w: record %s may already have had its effect, because the entities' records up to %s may have been removed; skip the record, or check the key and apply the effect with Do", evtlog.ErrGap, c.id, removed)
+		return fmt.Errorf("%w: record %s may already have had its effect, because the entities' records up to %s may have been removed; dead-letter the record with evtlog.Dead, and check whether the key still needs the effect", evtlog.ErrGap, c.id, removed)
 	}
 	if d.isNewSource(c.source) && len(d.base.causes)+len(d.newSources) >= maxSources {
 		return errTooManySources

@@ -32,8 +32,9 @@ type version[S any] struct {
 	removedThrough evtlog.ID
 	causes         map[string]*causeCache // by cause.source
 	marked         markedDeadline
-	// lookups says, for each cause that the current turn has looked up, whether the key contains its
-	// effect. A turn that scanned again after every conflict could lose to another process forever.
+	// lookups caches, for the current turn, whether the key contains the effect of each cause. Without
+	// the cache, every retry after a conflict would repeat a slow scan, during which another process
+	// could append and cause the next conflict.
 	lookups map[cause]bool
 }
 

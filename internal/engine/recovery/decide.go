@@ -67,9 +67,9 @@ const (
 	Discard
 )
 
-// Hold decides whether a reader may deliver the record with the given ID. read is a state from before
-// the record was read, and now is a later state. The watermark alone proves nothing, because in another
-// epoch it can pass a lost record.
+// Hold decides whether a reader may deliver the record with the given ID. The parameter read is the
+// stream's state before the record was read, and now is a later state. Both must have the same epoch,
+// because after a data loss the watermark can advance beyond the ID of a record that was never archived.
 func Hold(read, now redislog.State, id evtid.ID) Verdict {
 	switch {
 	case !now.Continues(read):

@@ -65,8 +65,9 @@ func (r *Recoverer) checkArchive(ctx context.Context, state redislog.State, g go
 }
 
 // checkOverlap detects another deployment's archive when Redis stores no archive identity, as for a
-// stream that was never archived. After a recovery, readers ignore the records in Redis up to the
-// archive's watermark, so checkOverlap fails unless the archive contains the oldest of those records.
+// stream that was never archived. A recovery with the wrong archive would hide the records in Redis
+// up to that archive's watermark. If Redis has such records, checkOverlap therefore requires the archive
+// to contain the oldest of them.
 func (r *Recoverer) checkOverlap(ctx context.Context, state redislog.State, archived archiveState) error {
 	if state.Phase != redislog.Missing || state.Settings.Archive != "" || !state.Published.IsZero() {
 		return nil

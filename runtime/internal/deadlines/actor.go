@@ -33,7 +33,7 @@ type (
 	drainRequest struct{ supervise.Request }
 )
 
-// worker is one incarnation of the scheduler's actor. Wake-ups run on their own goroutines.
+// worker is the scheduler's actor, and is replaced after a restart. Wake-ups run on their own goroutines.
 type worker struct {
 	*Scheduler
 	self  *supervise.Self
@@ -41,7 +41,7 @@ type worker struct {
 	slots slots
 	index *index
 
-	// loaded is false if the archive may have a checkpoint that is newer than the index.
+	// loaded is false if the worker must load the archive's checkpoint, which may be newer than the index.
 	loaded bool
 	// restarts is the value of [redislog.Log.Restarts] when Redis was last read.
 	restarts int64
@@ -165,12 +165,12 @@ func (w *worker) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
-	now, plain := w.cfg.Now(), map[string]evtlog.ID{}
+	now, unmarked := w.cfg.Now(), map[string]evtlog.ID{}
 	for r, err := range w.read(ctx, w.index.through, end) {
 		if err != nil {
 			return fmt.Errorf("cannot read new deadlines: %w", err)
 		}
-		w.index.add(r, now, plain)
+		w.index.add(r, now, unmarked)
 	}
 	w.index.through = end
 	return nil

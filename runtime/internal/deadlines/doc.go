@@ -9,7 +9,8 @@
 // erasure does not have to rewrite it. A checkpoint of the index in the archive limits how many
 // records are read after a restart.
 //
-// The invariant is that every key whose indexed records leave it with a deadline has a timer. A
-// timer is therefore removed only on archived evidence, which a loss of Redis cannot undo: either a
-// later [Mark] replaces it, or the entity reports a state whose last record is archived.
+// The invariant is that a key has a timer whenever its state, built from the indexed records, has a
+// deadline. Redis can lose unarchived records, so only an archived record may remove a timer. Either
+// that record has a [Mark] that replaces the timer, or it is the last record of the state that the
+// entity reports after a wake-up.
 package deadlines

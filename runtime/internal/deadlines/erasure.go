@@ -7,9 +7,10 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// PartlyErased returns those of the erased keys whose deadline has fired or changed during the
-// erasure. records are the stream's remaining records from the start of the erasure. A key that was
-// created anew, and therefore begins with its first event, is not returned.
+// PartlyErased returns the keys that the caller must erase again. If a deadline fires or changes during
+// an erasure, the entity's new record can survive without the key's earlier records. Pass the records
+// that were appended since the erasure began. A key that has started again at sequence number 1 has a
+// complete history, and is not returned.
 func PartlyErased(erased []string, records iter.Seq2[evtlog.Record, error]) (keys []string, err error) {
 	undecided := map[string]bool{}
 	for _, key := range erased {

@@ -87,16 +87,16 @@ func (x *index) remove(id evtlog.ID) {
 
 // add indexes the next record of the stream.
 //
-// A plain append can change a deadline without a mark, and so can an event from before the entities
-// had a Deadline function. Both get a timer that is due immediately.
-// Only a key's newest unmarked record needs that timer, so the map plain tracks that record for each
-// key during one read of the log.
-func (x *index) add(r evtlog.Record, now time.Time, plain map[string]evtlog.ID) {
+// Two kinds of record can change a deadline without carrying a [Mark]: a record that no entity wrote,
+// and an event from before the entities had a Deadline function. Such a record gets a timer that is due
+// immediately, so that the entity wakes and reports its real deadline. One such timer per key is enough,
+// so the parameter unmarked maps each key to its newest such record in the current read of the log.
+func (x *index) add(r evtlog.Record, now time.Time, unmarked map[string]evtlog.ID) {
 	x.through = r.ID
 	x.unsaved++
 	if mark, ok := MarkOf(r); ok {
 		x.unmarkedThrough = evtlog.ID{}
-		x.remove(plain[r.Key()]) // the mark accounts for all earlier records of its key
+		x.remove(unmarked[r.Key()]) // the mark accounts for all earlier records of its key
 		x.remove(mark.Replaces)
 		x.set(timer{mark.At, r.ID})
 		return
@@ -106,8 +106,8 @@ func (x *index) add(r evtlog.Record, now time.Time, plain map[string]evtlog.ID) 
 		return
 	}
 	key := strings.Clone(r.Key()) // the original would keep the whole record in memory
-	x.remove(plain[key])
-	plain[key] = r.ID
+	x.remove(unmarked[key])
+	unmarked[key] = r.ID
 	x.set(timer{now.UnixMilli(), r.ID})
 }
 

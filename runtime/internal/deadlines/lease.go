@@ -14,8 +14,8 @@ const leaseTTL = 3 * time.Second
 // lease, whose holder may run no entities.
 //
 // A sleeping scheduler lets the lease expire. Each other process then takes the lease in turn, brings
-// its own index up to date, and sleeps until the next deadline too. An idle stream therefore needs no
-// polling to survive the death of a process.
+// its own index up to date, and sets its own alarm for the next deadline. If one process dies, the
+// others still wake up in time, so nobody has to poll the lease of an idle stream.
 type lease struct {
 	redis *redislog.Log
 	owner string
