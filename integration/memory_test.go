@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -182,6 +183,23 @@ func TestEvictionReachesQuietAndClosedStreams(t *testing.T) {
 			r.checkRecords(first.Key("ada"), want)
 		})
 	}
+}
+
+// The cache is smaller than half of the limit, so the stream's monitor does not delete it.
+func TestCacheOfLastIDsMakesRoomForALargeAppend(t *testing.T) {
+	t.Parallel()
+	ctx := wait.Context(t)
+	r := startSmallRuntime(t, openArchiveFile(t))
+	cached, other := r.open(0, runtime.Commit), r.open(1, runtime.Commit)
+	conn, err := r.redis.Dialer(ctx, "", "")
+	r.check(err)
+	defer conn.Close()
+	client := &rawClient{conn: conn, r: bufio.NewReader(conn)}
+	client.must(t, "HSET", redislog.LastIDsKey(cached.Name()), "ballast", strings.Repeat("x", 1_500_000))
+	r.append(other, 6) // makes the runtime measure Redis
+
+	_, err = other.AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{fiftyKB}}, 38)...)
+	r.check(err)
 }
 
 func TestEvictionReachesDeadLetters(t *testing.T) {

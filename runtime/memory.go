@@ -57,6 +57,13 @@ func (s *Stream) archiverBudget() archiver.MemoryBudget {
 // openStreams implements [memorybudget.Streams], which documents its methods.
 type openStreams struct{ rt *Runtime }
 
+func (o openStreams) Names() (names []evtlog.StreamName) {
+	for _, s := range o.rt.Streams() {
+		names = append(names, s.name)
+	}
+	return names
+}
+
 func (o openStreams) RequestEviction(stream evtlog.StreamName, through evtid.ID) bool {
 	s := o.rt.Stream(stream)
 	if s == nil || !s.archives() {

@@ -227,6 +227,10 @@ type pressure struct {
 	full bool
 	// cache is the number of bytes that may stay in the main streams.
 	cache int64
+	// dropsLastIDs is true if the next append would not fit even with empty main streams, so that the
+	// caches of last IDs must make room. It is true only once for each wait, because deleting the caches
+	// takes one command for each stream.
+	dropsLastIDs bool
 	// err is the reason why appends fail, or nil.
 	err error
 }
@@ -249,6 +253,7 @@ func (b *Budget) endMeasurement(measured, included usage) pressure {
 	// The main streams may keep at most half of the room that all other data leaves.
 	room := b.limit.totalForAppends() - (measured.total - measured.main) - int64(next)
 	p := pressure{full: !b.fits(next), cache: min(b.limit.cache(), max(room/2, 0))}
+	p.dropsLastIDs = room < 0 && b.pollsWithoutProgress == 1
 	if b.isStalled() {
 		p.err = b.outOfMemory()
 	}

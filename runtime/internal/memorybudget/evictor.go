@@ -26,6 +26,8 @@ const (
 
 // Streams gives an [Evictor] access to the runtime's open streams. Its methods must not block.
 type Streams interface {
+	// Names returns the names of the open streams.
+	Names() []evtlog.StreamName
 	// RequestEviction asks a stream's archiver to archive and trim the records up to and including
 	// through. It returns false if the stream is not open for writing.
 	RequestEviction(stream evtlog.StreamName, through evtid.ID) bool
@@ -89,6 +91,9 @@ func (e *Evictor) cycle(ctx context.Context) (delay time.Duration, err error) {
 			errs = append(errs, fmt.Errorf("cannot evict archived records of %s: %w", s.Stream, err))
 		}
 	}
+	if p.dropsLastIDs {
+		errs = append(errs, e.dropLastIDs(ctx))
+	}
 	errs = append(errs, e.evictCatchUp(ctx, memory.CatchUp))
 	err = errors.Join(errs...)
 	switch {
@@ -146,6 +151,16 @@ func (e *Evictor) evictOlderHalf(ctx context.Context, s redislog.StreamMemory) e
 	}
 	e.Observer.Emit(notice.Trimmed{Stream: s.Stream, Through: result.Through, Removed: result.Removed})
 	return log.DropIndex(ctx) // nothing prunes the key index of a closed stream
+}
+
+// dropLastIDs deletes the cache of last IDs of every open stream.
+func (e *Evictor) dropLastIDs(ctx context.Context) error {
+	for _, name := range e.Streams.Names() {
+		if err := e.Client.Log(name).DropLastIDs(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // evictCatchUp removes acknowledged records from the catch-up streams. If memory is short, it also removes
