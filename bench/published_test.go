@@ -35,11 +35,13 @@ func TestPublishedClaimsMatchRecordedRuns(t *testing.T) {
 	}
 	ratioOf := func(row string) float64 { return median(h.rows[row].ratio) }
 	for claim, holds := range map[string]bool{
-		"JetStream answers a single caller sooner":  ratioOf("embedded-latency") > 1,
-		"SQLite answers a single caller sooner":     ratioOf("embedded-latency-vs-sqlite") > 1,
-		"SQLite is faster with batches":             ratioOf("embedded-commands-vs-batched") < 1,
-		"embedded JetStream is faster by default":   ratioOf("embedded-commands-vs-default") < 1,
-		"the JetStream server is faster by default": ratioOf("serve-post-vs-default") < 1,
+		"JetStream answers a single caller sooner":     ratioOf("embedded-latency") > 1,
+		"SQLite answers a single caller sooner":        ratioOf("embedded-latency-vs-sqlite") > 1,
+		"evtlog is faster with your own Redis":         ratioOf("pipeline") > 1,
+		"JetStream is faster if evtlog writes Parquet": ratioOf("pipeline-parquet") < 1,
+		"SQLite is faster with batches":                ratioOf("embedded-commands-vs-batched") < 1,
+		"embedded JetStream is faster by default":      ratioOf("embedded-commands-vs-default") < 1,
+		"the JetStream server is faster by default":    ratioOf("serve-post-vs-default") < 1,
 	} {
 		if !holds {
 			t.Errorf("it is no longer true that %s: correct the text below the published tables", claim)
