@@ -288,8 +288,8 @@ func (h *Handler) liveContext(ctx context.Context, d time.Duration) (context.Con
 }
 
 // setPageHeaders sets the next offset and the caching headers. A page that ends before the end of
-// the log changes only if records are removed, so clients may cache it until it reaches
-// [staleness.MaxAge].
+// the log changes only if records are removed, so clients may cache it. They may do so for
+// [staleness.MaxAge] minus [staleness.ReadAheadAge], because the server may have read the page ahead.
 func (q *readRequest) setPageHeaders(page runtime.Page) {
 	head := q.w.Header()
 	head.Set("Stream-Next-Offset", formatOffset(nextOffset(q.from.after, page)))

@@ -109,7 +109,8 @@ func (s *followedStream) restartAt(last evtid.ID, state redislog.State, restarts
 	case s.redis.NeedsRecovery(state):
 		s.reset(evtid.ID{})
 	case state.Settings.Commit && state.Published.IsZero() && s.top.IsZero():
-		// A new stream has begun its first epoch. A reset would only make every follower read an empty log.
+		// Do not reset the buffer, because nothing has been archived or buffered yet, as in a new stream.
+		// A reset would only make every follower read an empty log.
 	case state.Settings.Commit:
 		s.reset(state.Published)
 	default:

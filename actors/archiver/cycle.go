@@ -42,8 +42,9 @@ type worker struct {
 	deferredCycles int
 	// cycle tracks the work since the last complete trim.
 	cycle cycleState
-	// skipsRetention is true if the current cycle trims only to free memory, because an append is waiting
-	// for a slow read of the archive that a trim would invalidate.
+	// skipsRetention is true if the current cycle does not trim for retention, although it may still trim
+	// to free memory. An append with IfLast requests this delay while it searches the archive for a key's
+	// last ID, because a trim could force it to search again (see [redislog.Log.DelayTrims]).
 	skipsRetention bool
 	// trimFinder determines how far to trim.
 	trimFinder trimming.Finder

@@ -189,8 +189,9 @@ func (c *atomicCall) verify(ctx context.Context) error {
 	return nil
 }
 
-// handleStaleRead prepares to read the key's last ID again. It delays the periodic trims for several
-// times as long as the stale read took, because appends to other keys could otherwise invalidate every read.
+// handleStaleRead prepares to read the key's last ID again. A read is stale if newer records, of any key,
+// were appended and trimmed while it ran. On a busy stream every read could be stale, so handleStaleRead
+// delays the periodic trims for several times as long as the last read took.
 func (c *atomicCall) handleStaleRead(ctx context.Context) error {
 	if c.staleReads == 0 {
 		c.firstStaleRead = time.Now()

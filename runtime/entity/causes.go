@@ -67,8 +67,8 @@ func (v *version[S]) rememberCause(c cause) {
 	cache.scanned.add(c.id, c.id, scannedCauses)
 }
 
-// idRange lists every member of a set of IDs between After (exclusive) and To (inclusive), in
-// ascending order. The zero value covers no ID.
+// idRange is the known part of a larger set of IDs. IDs contains, in ascending order, all members of the
+// set with After < ID <= To. Nothing is known about IDs outside those bounds. The zero value covers no ID.
 type idRange struct {
 	After evtlog.ID   `json:"after,omitzero"`
 	To    evtlog.ID   `json:"to"`

@@ -109,7 +109,8 @@ func (h *history[S, E]) markDuplicates(ctx context.Context, calls []*call[S, E])
 			effects = append(effects, c)
 		}
 	}
-	// Sort by ID, so that the range that one scan of the log caches also answers the next lookups.
+	// A scan of the log caches mostly the causes that follow the requested ID. Sort by ID, so that one
+	// scan also answers the next lookups.
 	slices.SortFunc(effects, func(a, b *call[S, E]) int { return a.cause.id.Compare(b.cause.id) })
 	for _, c := range effects {
 		found, err := h.lookUp(ctx, c.cause)
@@ -183,7 +184,8 @@ func (h *history[S, E]) scanCauses(ctx context.Context, around cause) (idRange, 
 
 // checkNewEffect returns an error if an effect that the key's records do not contain must not be written.
 func (d *draft[S, E]) checkNewEffect(c cause) error {
-	// An effect is never older than its cause, but the IDs of two streams have no order within a millisecond.
+	// An effect is never older than its cause, so a cause that is newer than all removed records cannot
+	// have lost its effect. Compare times, because the IDs of two streams have no order within a millisecond.
 	removed := d.removedThrough
 	if !removed.IsZero() && c.id.UnixMilli() <= removed.UnixMilli() {
 		return fmt.Errorf("%w: record %s may already have had its effect, because the entities' records up to %s may have been removed; dead-letter the record with evtlog.Dead, and check whether the key still needs the effect", evtlog.ErrGap, c.id, removed)

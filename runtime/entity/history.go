@@ -28,7 +28,8 @@ type version[S any] struct {
 	// zero. A recovery can undo that event although the later, unnumbered events survive.
 	beforeUnnumbered evtlog.ID
 	// removedThrough is the end of the newest gap that a replay has crossed. The gap may have contained
-	// effects, because a key that has lost all its records starts again at sequence number 1.
+	// effects of this key even if the remaining sequence numbers are complete, because a key that has
+	// lost all its records starts again at sequence number 1.
 	removedThrough evtlog.ID
 	causes         map[string]*causeCache // by cause.source
 	marked         markedDeadline
@@ -125,9 +126,10 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 	return h.load(ctx)
 }
 
-// load replays the key's records. With Commit, it reads only the archive, which contains every
-// acknowledged record. In that case fresh is false, because Redis may contain newer records, which the
-// next append or check of the key's last ID detects.
+// load replays the key's records. With Commit, it normally reads only the archive, which contains every
+// acknowledged record. fresh is then false, because Redis may contain newer records. The next append, or
+// the next check of the key's last ID, detects such records. load reads to the end of the log instead if
+// the archive is empty, or if the state may already include unarchived records.
 func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
 	end, err := h.log.CommittedEnd(ctx)
 	if err != nil {
@@ -233,9 +235,10 @@ func (h *history[S, E]) replayOrRebuild(ctx context.Context, to evtlog.ID) error
 		err = h.replay(ctx, to)
 	}
 	if err == nil && h.endsUnnumbered {
-		// The presence of an entity's event proves that all earlier events are present too. A plain append
-		// proves that only once it is archived, because it survives a recovery that undoes earlier events.
-		// If the record is lost, catchUp finds that the epoch has changed.
+		// The state is later validated by checking that its last record still exists. That suffices if an
+		// entity wrote the record, because a recovery that undoes earlier events undoes that record too.
+		// A plain append survives such a recovery, so wait until the record is archived. If the record
+		// is lost instead, catchUp finds that the epoch has changed.
 		_, err = h.log.WaitCommitted(ctx, h.last)
 	}
 	return err

@@ -15,9 +15,11 @@ func Needed(s redislog.State, watermark evtid.ID) bool {
 	return !s.Ready() || s.Published != watermark
 }
 
-// FirstPhase returns the phase in which a new epoch begins. A stream whose key was deleted has lost
-// records below the published watermark, which the comparison would not find. A rollback that was
-// interrupted must be finished.
+// FirstPhase returns the phase in which a new epoch begins, given the phase that was found in Redis. The
+// result is normally Checking, in which Redis is compared with the archive. It is Diverged, which forces
+// a rollback, in two cases. If the stream's Redis key was deleted, Redis has lost records below the
+// published watermark, which the comparison would not notice. If an earlier rollback was interrupted,
+// that rollback must be finished.
 func FirstPhase(found redislog.Phase) redislog.Phase {
 	if found == redislog.Missing || found == redislog.Diverged {
 		return redislog.Diverged
@@ -91,8 +93,9 @@ type archiveState struct {
 // not archived here.
 func (a archiveState) isBlank() bool { return !a.Exists && !a.floor.HasRecords(a.watermark) }
 
-// isOtherArchive reports whether Redis belongs to a different archive. An archive that was restored
-// from a bucket has records but no identity.
+// isOtherArchive reports whether Redis belongs to a different archive, by comparing the archive's identity
+// (Settings.Archive) with its copy in Redis. An archive without an identity counts as different only if
+// it is empty, because an archive that was restored from a bucket has records but no identity.
 func isOtherArchive(s redislog.State, a archiveState) bool {
 	switch {
 	case s.Settings.Archive == "":
@@ -103,8 +106,8 @@ func isOtherArchive(s redislog.State, a archiveState) bool {
 	return a.Settings.Archive != s.Settings.Archive
 }
 
-// storedSettings returns the stream's settings. Their copy in Redis counts only if the archive has
-// none, because it was restored without a backup.
+// storedSettings returns the stream's settings from the archive. It falls back to their copy in Redis if
+// the archive has no settings, as happens when the archive was restored from the bucket alone.
 func storedSettings(s redislog.State, a archiveState) redislog.Settings {
 	return cmp.Or(a.Settings, s.Settings)
 }

@@ -16,10 +16,12 @@
 // detects each of these losses. A stream is ready if its epoch is current and recovery has finished. All
 // components follow these rules:
 //
-//   - Everything except a plain append requires a ready stream. Scripts check this before they
-//     write, and a read counts only if the epoch was the same before and after it.
+//   - Everything except a plain append (one that is not atomic, and has neither IfLast nor an
+//     idempotency key) requires a ready stream. Scripts check this before they write, and a read
+//     counts only if the epoch was the same before and after it.
 //   - The archiver appends a batch after P, and publishes the new watermark only in the epoch in
-//     which it read the batch. A ready Redis therefore equals the archive from the trim mark to P.
+//     which it read the batch. A ready Redis therefore equals the archive between the trim mark, which
+//     is the ID up to which Redis has been trimmed, and P.
 //   - An atomic append can be undone until it is archived, because its preconditions were checked
 //     against a history that may turn out to be wrong.
 //   - With Commit, a reader holds each record until P covers it in the epoch of the read ([Hold]).
@@ -28,13 +30,15 @@
 // # The procedure
 //
 // Recovery runs if the stream is not ready, or if W is above P. It first verifies that the archive
-// and the settings are the right ones, and changes nothing if they are not. It then begins an epoch
-// and compares the records in (P, W] between Redis and the archive. If they match, as after a
-// harmless restart, nothing is discarded. Otherwise Redis is rolled back. [Plan] lists the steps.
+// and the settings are the right ones, and changes nothing if they are not. It then begins a new epoch,
+// unless the stream is ready and keeps its settings, and compares the records in (P, W] between Redis
+// and the archive. If the records match, as after a harmless restart, nothing is discarded. Otherwise
+// Redis is rolled back. [Plan] lists the steps.
 //
-// Any process with the archive may run recovery. A lease only prevents duplicate work, because each
-// write is conditional on the epoch. After a crash at any step, the next attempt starts from the
-// beginning. Processes without the archive wait.
+// Any process with the archive may run recovery. A lease keeps processes from interrupting each
+// other's recoveries, but concurrent recoveries cannot damage the stream, because each write is
+// conditional on the epoch. After a crash at any step, the next attempt starts from the beginning.
+// Processes without the archive wait.
 //
 // A batch that was read before a loss can still reach the archive after the recovery. W is then
 // above P, so the archive rejects the next batch, and recovery runs again. With Commit, the records

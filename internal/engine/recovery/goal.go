@@ -62,7 +62,8 @@ func (g goal) checkSettings(stream evtlog.StreamName, stored redislog.Settings) 
 	return nil
 }
 
-// leavesAlone reports whether the stream stays without an epoch.
+// leavesAlone reports whether recovery has nothing to do: the stream has no epoch, the archive has nothing
+// to restore, and the goal does not ask for the stream to be initialised.
 func (g goal) leavesAlone(s redislog.State, a archiveState) bool {
 	initialise := g.initialise == always || g.initialise == ifInRedis && s.Exists
 	return s.Phase == redislog.Missing && a.isBlank() && !initialise

@@ -15,7 +15,8 @@ import (
 const leaseTTL = 3 * time.Second
 
 // Suspend waits for a running recovery, and keeps all processes from starting another until resume is
-// called. A deletion needs this, because a stream that is gone only from Redis would be recovered.
+// called. Call Suspend before deleting a stream. Otherwise a recovery could restore the stream after it
+// has been deleted from Redis, but before it has been deleted from the archive.
 func (r *Recoverer) Suspend(ctx context.Context) (resume func(), err error) {
 	for owner := rand.Text(); ; {
 		resume, err = r.holdLease(ctx, owner)

@@ -87,8 +87,9 @@ func (p *procedure) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// begin begins a new epoch unless the current one is still valid, and then reads the archive. The
-// caller has checked the archive once already, so that a wrong archive changes nothing.
+// begin begins a new epoch unless the current one is still valid, and then reads and checks the archive.
+// This is the second check. The first ran before any write, so that a process with the wrong archive
+// changes nothing in Redis.
 func (p *procedure) begin(ctx context.Context) (err error) {
 	found := p.state
 	if !found.Ready() || p.goal.changes(found.Settings) {
@@ -171,7 +172,9 @@ func (p *procedure) diverge(ctx context.Context) error {
 	p.reportStart(found.Phase)
 	p.reportSkipped(skipped)
 	suspect := p.unpublished()
-	if found.Phase == redislog.Diverged { // a recreated stream accepts any ID
+	// If the stream's Redis key was deleted and created again, Redis has accepted IDs below the published
+	// watermark too, so every record up to the archive's watermark may be unarchived.
+	if found.Phase == redislog.Diverged {
 		suspect.After = evtid.ID{}
 	}
 	return p.reportUnarchived(ctx, suspect)

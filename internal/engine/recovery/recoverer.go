@@ -178,7 +178,8 @@ func (r *Recoverer) ChangeSettings(ctx context.Context, s redislog.Settings) err
 	if !g.changes(stored.Settings) {
 		return nil
 	}
-	// Redis had these settings already, but the archive is a copy from before they were stored.
+	// await stored nothing, because Redis already had these settings. The archive lacks them, because it is
+	// an older copy. End the epoch, so that another recovery stores the settings in the archive.
 	if err := r.Verify(ctx); err != nil {
 		return err
 	}

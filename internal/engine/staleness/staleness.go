@@ -15,8 +15,9 @@ import (
 // docs/operate/retention.md promises this bound to users.
 const MaxAge = 3 * time.Second
 
-// ReadAheadAge is the part of [MaxAge] that a page may spend in the server before a client requests
-// it. The client may cache the page for the rest.
+// ReadAheadAge is how long the server may keep a page of records that it has read before a client
+// requested the page. This time counts towards [MaxAge], so an HTTP client may cache a page only for
+// MaxAge minus ReadAheadAge.
 const ReadAheadAge = time.Second
 
 // Source issues freshness tokens. The zero value is ready to use, and is safe for concurrent use.

@@ -378,8 +378,9 @@ func (l *Log) DropIndex(ctx context.Context) error {
 	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream), LastIDsKey(l.stream)}, nil)
 }
 
-// DropLastIDs deletes the cache of last IDs (see scripts/lastids.lua). To remove records from the log,
-// first trim them from Redis and then call DropLastIDs, so that IfLast no longer accepts their IDs.
+// DropLastIDs deletes the cache of last IDs (see scripts/lastids.lua). A caller that erases or expires
+// records must call DropLastIDs or DropIndex after trimming those records from Redis. Otherwise IfLast
+// could still accept the ID of a removed record.
 func (l *Log) DropLastIDs(ctx context.Context) error {
 	return l.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(l.stream)}, nil)
 }

@@ -45,8 +45,9 @@ func createTable(tx *bbolt.Tx, name []byte) error {
 	if err != nil {
 		return err
 	}
-	// The padding keeps the bucket out of the root page, which is reserved for the buckets that every
-	// append changes. Once bbolt has split that page, every transaction writes two more pages.
+	// bbolt stores a small bucket inside the root page. The padding makes this bucket too large for that,
+	// which leaves the root page to the buckets that every append changes. If the root page overflowed,
+	// bbolt would split it, and every transaction would write two more pages.
 	var padding []byte
 	if !bytes.Equal(name, bucketState) {
 		padding = make([]byte, maxInlineBytes(tx.DB().Info().PageSize))

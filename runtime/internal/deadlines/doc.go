@@ -10,7 +10,8 @@
 // records are read after a restart.
 //
 // The invariant is that a key has a timer whenever its state, built from the indexed records, has a
-// deadline. Redis can lose unarchived records, so only an archived record may remove a timer. Either
-// that record has a [Mark] that replaces the timer, or it is the last record of the state that the
-// entity reports after a wake-up.
+// deadline. Redis can lose unarchived records, so a timer is replaced only on the evidence of archived
+// records. This happens in two ways. The scheduler may read a record with a [Mark], the field in which
+// an entity announces a change of its deadline. Or a woken entity may report its next deadline, which
+// it does only after its last record has been archived.
 package deadlines

@@ -49,8 +49,9 @@ type index struct {
 	through evtlog.ID
 	// unsaved counts the records that were indexed since the last checkpoint.
 	unsaved int
-	// unmarkedThrough is the ID up to which entities may have written records without having a Deadline
-	// function. It starts at the end of the stream, and becomes zero at the first mark.
+	// unmarkedThrough is the ID up to which records may lack a [Mark] because the entities had no Deadline
+	// function yet. A new index sets it to the stream's newest ID. It becomes zero at the first mark,
+	// which shows that the entities have had a Deadline function since then.
 	unmarkedThrough evtlog.ID
 
 	// times contains all timers. Each of them is either in waiting or in taken.

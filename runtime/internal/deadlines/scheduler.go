@@ -73,8 +73,9 @@ func (s *Scheduler) Counts() (pending, overdue int) {
 	return int(s.pending.Load()), int(s.overdue.Load())
 }
 
-// Drain waits until all deadlines that have passed have fired, as far as their records are archived.
-// It wakes the entities even if another process holds the lease.
+// Drain waits until all deadlines that have passed have fired. If the stream has an archive, Drain ignores
+// deadlines that were set by records that are not archived yet. It wakes the entities even if another
+// process holds the lease.
 func (s *Scheduler) Drain(ctx context.Context) error {
 	const poll = 5 * time.Millisecond
 	var reason error

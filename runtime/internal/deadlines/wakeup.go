@@ -14,9 +14,9 @@ import (
 const (
 	// wakeTimeout limits one wake-up. An entity resumes an interrupted rebuild at the next attempt.
 	wakeTimeout = 30 * time.Second
-	// maxRecent limits the number of concurrent wake-ups. A wake-up that is presumed to hang no longer
-	// counts, so that it does not hold up the others. slowAfter is the minimum time before a wake-up is
-	// presumed to hang (see slots.patience).
+	// maxRecent limits the concurrent wake-ups that started recently. An older wake-up is presumed to hang,
+	// and counts only towards slots.limit, so that it does not hold up the others. slowAfter is the
+	// minimum age at which a wake-up is presumed to hang (see slots.patience).
 	maxRecent = 256
 	slowAfter = 250 * time.Millisecond
 )

@@ -227,9 +227,9 @@ type pressure struct {
 	full bool
 	// cache is the number of bytes that may stay in the main streams.
 	cache int64
-	// dropsLastIDs is true if the next append would not fit even with empty main streams, so that the
-	// caches of last IDs must make room. It is true only once for each wait, because deleting the caches
-	// takes one command for each stream.
+	// dropsLastIDs tells the evictor to delete the caches of last IDs, because the next append would not
+	// fit even if the main streams were empty. Deleting the caches takes one command for each stream, so
+	// only the first of several consecutive measurements without progress sets this field.
 	dropsLastIDs bool
 	// err is the reason why appends fail, or nil.
 	err error

@@ -56,8 +56,9 @@ local function read_ends()
   top = later(stream_end, doubtful)
 end
 
--- is_cached_last reports whether the cache of last IDs confirms an expected position. A record that
--- another client has trimmed does not count, because it may never have been archived.
+-- is_cached_last reports whether the cache of last IDs confirms an expected position. The record must
+-- either be at or below the trim mark, and thus archived, or still be in Redis. A record between those
+-- two ranges may have been trimmed by another client before it was archived.
 local function is_cached_last(key, expected)
   return cached_through and (expected <= trimmed or whole_above < expected) and call('HGET', last_ids, key) == expected
 end
@@ -208,6 +209,8 @@ end
 if undo and newest then pcall_redis('XADD', KEYS[5], newest, unpack(undo)) end
 if complete and newest and newest ~= cursor then
   pcall(advance, cursor, newest, members)
-  if has_epoch then pcall(cache_last_ids, newest, fields) end -- without an archive, a trim removes records from the log
+  -- Only archived streams, which have an epoch, use the cache of last IDs. In other streams a trim
+  -- removes records from the log, so the cache could name a record that no longer exists.
+  if has_epoch then pcall(cache_last_ids, newest, fields) end
 end
 return replies
