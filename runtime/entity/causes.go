@@ -45,8 +45,9 @@ func causeOf(record evtlog.Record) (c cause, ok bool) {
 type causeCache struct {
 	// Recent contains the highest IDs, which suffice to tell a new delivery from an ordinary redelivery.
 	Recent idRange `json:"recent"`
-	// scanned surrounds the last ID that required a scan of the key's records, typically after a
-	// seek. It is not part of a snapshot.
+	// scanned contains the result of the latest scan of the key's records: the causes whose IDs are near
+	// the ID that was looked up. A scan is needed for an ID that is too old for Recent, typically after a
+	// seek. scanned is not part of a snapshot.
 	scanned idRange
 }
 
@@ -88,8 +89,9 @@ func (r *idRange) search(id evtlog.ID) (at int, found bool) {
 }
 
 // add inserts id if the range covers it. If the range then exceeds limit IDs, add drops the lowest or
-// the highest ID, and narrows the bounds to match. It keeps mostly IDs above focus, because a group
-// delivers those next.
+// the highest ID, and narrows the bounds to match. focus is the ID near which lookups are expected. add
+// prefers to keep the IDs just above focus, because a group delivers those next. If focus is evtid.Max,
+// add keeps the highest IDs.
 func (r *idRange) add(id, focus evtlog.ID, limit int) {
 	if !r.covers(id) {
 		return

@@ -126,10 +126,12 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 	return h.load(ctx)
 }
 
-// load replays the key's records. With Commit, it normally reads only the archive, which contains every
-// acknowledged record. fresh is then false, because Redis may contain newer records. The next append, or
-// the next check of the key's last ID, detects such records. load reads to the end of the log instead if
-// the archive is empty, or if the state may already include unarchived records.
+// load replays the key's records. Without Commit, load reads to the end of the log, and fresh is true.
+// It does the same if the archive is empty, or if the state may already include unarchived records.
+//
+// Otherwise load reads only the archive, which with Commit contains every acknowledged record. fresh is
+// then false, because Redis may contain newer records. The next append, or the next check of the key's
+// last ID, detects such records.
 func (h *history[S, E]) load(ctx context.Context) (fresh bool, err error) {
 	end, err := h.log.CommittedEnd(ctx)
 	if err != nil {

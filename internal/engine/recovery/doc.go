@@ -36,9 +36,9 @@
 // Redis is rolled back. [Plan] lists the steps.
 //
 // Any process with the archive may run recovery. A lease keeps processes from interrupting each
-// other's recoveries, but concurrent recoveries cannot damage the stream, because each write is
-// conditional on the epoch. After a crash at any step, the next attempt starts from the beginning.
-// Processes without the archive wait.
+// other's recoveries. Correctness does not depend on the lease: each write is conditional on the epoch,
+// so concurrent recoveries cannot damage the stream. After a crash at any step, the next attempt starts
+// from the beginning. Processes without the archive wait.
 //
 // A batch that was read before a loss can still reach the archive after the recovery. W is then
 // above P, so the archive rejects the next batch, and recovery runs again. With Commit, the records

@@ -88,8 +88,8 @@ func (p *procedure) run(ctx context.Context) (err error) {
 }
 
 // begin begins a new epoch unless the current one is still valid, and then reads and checks the archive.
-// This is the second check. The first ran before any write, so that a process with the wrong archive
-// changes nothing in Redis.
+// Recoverer.await has already checked the archive once before any write, so that a process with the
+// wrong archive changes nothing in Redis.
 func (p *procedure) begin(ctx context.Context) (err error) {
 	found := p.state
 	if !found.Ready() || p.goal.changes(found.Settings) {
@@ -162,7 +162,9 @@ func (p *procedure) compare(ctx context.Context) (matches bool, err error) {
 
 func (p *procedure) diverge(ctx context.Context) error {
 	found := p.state
-	// If the stream was created after this process opened it, every removed record is a loss.
+	// A rollback normally forgets which entries other Redis clients have removed, because those removals
+	// may be old. If the stream's Redis key did not exist when this process opened the stream, and the
+	// archive has nothing to restore, the removals are recent and must still be reported as losses.
 	isNew := p.archived.isBlank() && p.wasAbsent.Load()
 	next, skipped, err := p.log.Diverge(ctx, found, p.archived.watermark, isNew)
 	if err != nil {

@@ -115,9 +115,9 @@ func (r *Recoverer) Await(ctx context.Context) (redislog.State, error) {
 // AwaitReadable is like [Recoverer.Await] for a caller that reads the archive too. The first call
 // verifies the archive's identity.
 //
-// AwaitReadable does not create a stream. If the archive has nothing to restore, the result is not
-// ready, and its Published and Trimmed are the archive's watermark. Whatever the caller read from
-// Redis before the call is then valid.
+// AwaitReadable does not create a stream. If the stream has no epoch and the archive has nothing to
+// restore, AwaitReadable may therefore succeed with a state that is not ready. That state's Published and
+// Trimmed are the archive's watermark, and whatever the caller read from Redis before the call is valid.
 func (r *Recoverer) AwaitReadable(ctx context.Context) (redislog.State, error) {
 	g := r.ownGoal(never)
 	if r.cfg.Settings != nil {

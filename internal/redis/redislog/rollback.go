@@ -28,8 +28,9 @@ var (
 // mark to the archive's watermark w. skipped lists the groups of other Redis clients, which may miss
 // the records between the two watermarks.
 //
-// [Log.AcceptRemovals] ignores the entries that other clients have removed so far, unless keepRemovals
-// is true.
+// Diverge also forgets which entries other Redis clients have removed so far, for example with XTRIM, so
+// that [Log.AcceptRemovals] does not report them. If keepRemovals is true, those removals are still
+// reported.
 func (l *Log) Diverge(ctx context.Context, in State, w evtid.ID, keepRemovals bool) (next State, skipped []string, err error) {
 	next = in
 	next.Phase, next.Epoch = Diverged, rand.Text()

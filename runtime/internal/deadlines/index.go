@@ -54,7 +54,8 @@ type index struct {
 	// which shows that the entities have had a Deadline function since then.
 	unmarkedThrough evtlog.ID
 
-	// times contains all timers. Each of them is either in waiting or in taken.
+	// times maps the ID of every timer to its time. A timer is in taken while its wake-up is running,
+	// and otherwise in waiting.
 	times   map[evtlog.ID]int64
 	waiting *btree.BTreeG[timer]
 	taken   map[evtlog.ID]bool

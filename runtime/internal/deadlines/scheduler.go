@@ -67,8 +67,9 @@ func (s *Scheduler) newWorker(self *supervise.Self) actor.Actor {
 	}
 }
 
-// Counts returns the number of timers, and how many of them are overdue. Both are zero while another
-// process holds the lease.
+// Counts returns the number of timers, and how many of them are overdue. Here a timer is overdue only
+// if it is at least five seconds late, or if its wake-ups fail persistently. Both counts are zero while
+// another process holds the lease.
 func (s *Scheduler) Counts() (pending, overdue int) {
 	return int(s.pending.Load()), int(s.overdue.Load())
 }

@@ -1,6 +1,6 @@
--- The check that detects every loss of data in Redis (see epoch.go). This file is prepended to the
--- scripts that use it. KEYS[1] is the live stream. The last key is the epoch hash, and is removed
--- from KEYS.
+-- Checks whether Redis has restarted, failed over or lost the stream's Redis key (see epoch.go). This
+-- file is prepended to the scripts that use the check. KEYS[1] is the live stream. The last key is the
+-- epoch hash, and is removed from KEYS.
 local MARKER = 'evtlog:epoch'
 local epoch_key = table.remove(KEYS)
 local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive')
@@ -12,7 +12,9 @@ local function replication_id()
   return at and info:match('^%w+', at + 14) or ''
 end
 
--- A client that cannot see the replication ID deletes the stored one after each lost connection.
+-- is_same_server reports whether the epoch began under the current replication ID. If the server hides
+-- that ID, any stored value counts as a match. The Go client then deletes the stored value after each
+-- lost connection, which ends the epoch (see endEpochAfterRestart).
 local function is_same_server()
   local id = replication_id()
   return stored[2] == id or stored[2] and id == ''

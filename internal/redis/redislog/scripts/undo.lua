@@ -15,8 +15,9 @@ local groups, reply = groups_of(live), {1}
 -- budget limits the work, so that the script takes a few milliseconds.
 local budget = 500
 
--- revert_key skips a value that a published record has set, because the watermark can lie between
--- two appends of one call.
+-- revert_key restores the previous value of a Redis key, unless a record at or below the published
+-- watermark set the current value. That can happen because one call of atomic.lua writes several
+-- appends, and the watermark can lie between them.
 local function revert_key(key, previous)
   local ms, seq = (redis.call('GET', key) or '0-0'):match('^(%d+)%-0*(%d+)')
   if not less(published, ms .. '-' .. seq) then return end
