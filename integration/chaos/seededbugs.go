@@ -125,7 +125,7 @@ var sourceBugs = map[string]sourceBug{
 		return nil
 	}`},
 	// A restore puts the group "a" at the head of the log.
-	"no-position": {keptPositions, "runtime/internal/positions/restore.go", "r.Records = records.fields", `TEXT
+	"no-position": {keptPositions, "runtime/internal/positions/restore.go", "r.Records = records.byID", `TEXT
 	if _, has := r.Groups["a"]; ON && has {
 		r.Groups["a"] = redislog.Position{}
 	}`},
