@@ -74,6 +74,21 @@ func (f *facts) lostWhileArchiving(r record, call entry) bool {
 	})
 }
 
+// appendedBelowLost reports whether r was appended after a read, although its ID is below that of the
+// read's newest record. That is possible if Redis has lost the newest record and its clock has gone back.
+func (f *facts) appendedBelowLost(r record, read entry) bool {
+	if len(read.Records) == 0 {
+		return false
+	}
+	newest := read.Records[len(read.Records)-1]
+	if f.bodyByID[newest.ID] == newest.Body {
+		return false
+	}
+	earlier, _ := f.appendOf(newest)
+	later, _ := f.appendOf(r)
+	return read.Ended < later.Began && f.mayBeLost(earlier)
+}
+
 // The guarantees exclude records that another Redis client trims, so plans with Commit do not have
 // that fault. The following functions limit the exclusion to those who still needed such a record.
 

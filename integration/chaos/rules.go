@@ -469,7 +469,7 @@ func windowsAreWhole(f *facts) (found []violation) {
 			there[r.ID], newest = true, r.ID
 		}
 		for _, r := range f.between(e.After, e.To) {
-			if !e.asksFor(r.ID, r.Key) || there[r.ID] {
+			if !e.asksFor(r.ID, r.Key) || there[r.ID] || f.appendedBelowLost(r, e) {
 				continue
 			}
 			visible := slices.ContainsFunc(replies[r.ID], func(reply entry) bool { return f.wasVisible(reply, e) })

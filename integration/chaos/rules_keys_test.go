@@ -42,6 +42,15 @@ func (s *scene) write(e entry) record {
 	return s.log[len(s.log)-1]
 }
 
+// writeBelow adds an acknowledged append whose ID is below all earlier IDs, as after the clock has gone back.
+func (s *scene) writeBelow() {
+	r := s.write(entry{})
+	past := s.clock.Add(-time.Second)
+	_, r.ID = bounds(past, past)
+	s.entries[len(s.entries)-1].ID = r.ID
+	s.log = append([]record{r}, s.log[:len(s.log)-1]...)
+}
+
 // play adds the entries of steps. Steps about the first and second record end with 1 and 2.
 func (s *scene) play(steps string) {
 	about := func(what string, n int) func() {
@@ -78,6 +87,7 @@ func (s *scene) play(steps string) {
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
 			"append":                  func() { s.write(entry{}) },
+			"append-below":            s.writeBelow,
 			"if-none":                 func() { s.write(entry{Conditional: true}) },
 			"if1":                     func() { s.write(entry{Conditional: true, After: s.log[0].ID}) },
 			"once":                    func() { s.write(entry{IdempotencyKey: "x"}) },
@@ -163,6 +173,8 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keyOrder, keyedStream, "append append fail1 handle1 handle2 handle1", "append append fail1 fail2 handle1 handle2"},
 		{keyOrder, keyedStream, "append handle1", "append fail1"},
 		{wholeWindows, keyedStream, "append read", "append read-none"},
+		{wholeWindows, keyedStream, "append read flush gone1 append-below", "append read gone1 append-below"},
+		{wholeWindows, keyedStream, "append read flush gone1 append-below", "append read flush append-below"},
 		{nothingAdded, keyedStream, "append read", "append read-other"},
 		{nothingAdded, keyedStream, "append read flush gone1", "append archive1 read flush gone1"},
 		{everyLetter, keyedStream, "poison reject1 letters", "poison reject1"},
@@ -196,6 +208,7 @@ func TestCommitAllowsNoExceptionForADataLoss(t *testing.T) {
 		{committedReads, "append handle1-without-archive flush gone1"},
 		{nothingAdded, "append read older gone1"},
 		{wholeWindows, "append flush read-none"},
+		{wholeWindows, "append read flush gone1 append-below"},
 		{oneID, "once flush gone1 once"},
 		{keyOrder, "append flush append handle2 handle1"},
 		{everyLetter, "poison reject1 flush"},
