@@ -147,8 +147,12 @@ func TestCacheOfLastIDsIsEvictedWhenMemoryIsShort(t *testing.T) {
 	redistest.Needs(t, redistest.MemoryLimit)
 	srv, cache := redistest.Start(t), redislog.LastIDsKey(name)
 	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory()})
-	srv.Do("CONFIG", "SET", "maxmemory", "8mb")
-	srv.Do("EVAL", "return redis.call('HSET', KEYS[1], 'ballast', ('x'):rep(4500000))", "1", cache)
+	srv.Do("CONFIG", "SET", "maxmemory", "32mb")
+	appendAfter(t, s.Key("ada"), none)
+	if srv.Do("PERSIST", cache) != ":1" { // the cache must not disappear by expiring
+		t.Fatal("the append created no cache")
+	}
+	srv.Do("SETRANGE", "ballast", "17000000", "x")
 	add(t, s, 1)
 	wait.For(t, "the eviction", func() bool { return srv.Do("EXISTS", cache) == ":0" })
 }
