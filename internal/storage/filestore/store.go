@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofrs/flock"
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
@@ -175,7 +176,7 @@ func (store *Store) load(tx *bbolt.Tx) error {
 	return nil
 }
 
-// create initialises an archive file under a temporary name and then hard-links it to path, so that
+// create initialises an archive file under a temporary name and then renames it to path, so that
 // a crash cannot leave an incomplete file there.
 func create(path string) error {
 	dir, name := filepath.Split(path)
@@ -194,10 +195,29 @@ func create(path string) error {
 	if err := errors.Join(db.Update(createTables), db.Close()); err != nil {
 		return err
 	}
-	if err := os.Link(tmp.Name(), path); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := renameIfAbsent(tmp.Name(), path); err != nil {
 		return err
 	}
 	return syncDir(filepath.Clean(dir))
+}
+
+// renameIfAbsent renames a file, unless another process has already created the target. It uses a
+// lock file instead of a hard link, because FAT and exFAT have no hard links.
+func renameIfAbsent(from, to string) error {
+	lock := flock.New(filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".lock"))
+	if err := lock.Lock(); err != nil {
+		return err
+	}
+	_, err := os.Lstat(to)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.Rename(from, to)
+	}
+	if err := errors.Join(err, lock.Close()); err != nil {
+		return err
+	}
+	// The target now exists, so it is harmless if two later callers lock different files.
+	_ = os.Remove(lock.Path())
+	return nil
 }
 
 func createTables(tx *bbolt.Tx) error {
