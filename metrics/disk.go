@@ -13,7 +13,7 @@ import (
 // the "disk" label, and must be unique within a registry.
 //
 // If the disk does not respond, the collector reports the last known values. It reports nothing on
-// systems other than Linux and macOS.
+// systems other than Linux, macOS and Windows.
 func NewDisk(name, dir string) prometheus.Collector {
 	labels := prometheus.Labels{"disk": name}
 	return &diskCollector{

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/gofrs/flock"
@@ -339,6 +338,7 @@ func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
 		}
 		return store.withPath(err)
 	}
+	limitGrowth(store.db)
 	err = catchDamage(tx.Commit)
 	switch {
 	case err == nil:
@@ -418,7 +418,7 @@ func (store *Store) corrupt(sequence uint64, reason string) error {
 // isDiskFull reports whether a write failed for lack of space. It also matches the error text,
 // because bbolt does not wrap all of these errors.
 func isDiskFull(err error) bool {
-	for _, full := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
+	for _, full := range diskFullErrors {
 		if errors.Is(err, full) || strings.HasSuffix(err.Error(), full.Error()) {
 			return true
 		}
