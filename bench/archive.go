@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -87,9 +86,10 @@ func fileSizeBenchmark(name, against string, goal target, fill func(context.Cont
 			return nil, err
 		}
 		limit, note, err := fill(ctx, e, store)
-		var stat syscall.Stat_t
-		err = errors.Join(err, store.Close(), syscall.Stat(store.Path(), &stat), os.Remove(store.Path()))
-		row := Row{Name: name, Against: against, Unit: "bytes", Product: float64(stat.Blocks * 512), Limit: float64(limit), Note: note}
+		closeErr := store.Close()
+		used, usageErr := diskUsage(store.Path())
+		err = errors.Join(err, closeErr, usageErr, os.Remove(store.Path()))
+		row := Row{Name: name, Against: against, Unit: "bytes", Product: float64(used), Limit: float64(limit), Note: note}
 		return []Row{row.withResult(ratio(row.Product, row.Limit), goal)}, err
 	}}
 }

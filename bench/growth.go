@@ -9,11 +9,11 @@ import (
 	goruntime "runtime"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/storage/diskspace"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
@@ -259,12 +259,12 @@ func archiveSizes(dir string, large bool) ([]int, error) {
 	if !large {
 		return sizes, nil
 	}
-	var fs syscall.Statfs_t
-	if err := syscall.Statfs(dir, &fs); err != nil {
-		return nil, fmt.Errorf("free space of %s: %w", dir, err)
+	space, err := diskspace.Of(dir)
+	if err != nil {
+		return nil, err
 	}
 	const recordBytes = 170
-	most := int(fs.Bavail) * int(fs.Bsize) / (2 * recordBytes)
+	most := int(space.Free) / (2 * recordBytes)
 	for next := 10 * sizes[len(sizes)-1]; next <= most; next *= 10 {
 		sizes = append(sizes, next)
 	}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -22,7 +21,7 @@ type measurement func(ctx context.Context, e *env) (sample, error)
 func settled(m measurement) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		debug.FreeOSMemory()
-		syscall.Sync()
+		flushPageCache()
 		return m(ctx, e)
 	}
 }
@@ -345,20 +344,6 @@ func (e *env) measureFor(d time.Duration, callers int, call func() error) (sampl
 	all := slices.Concat(latencies...)
 	s.records = len(all)
 	return s.withLatencies(all), err
-}
-
-// ownCPU returns the user and system CPU time of this process.
-func ownCPU() time.Duration { return usage(syscall.RUSAGE_SELF) }
-
-// childrenCPU returns the CPU time of all child processes that have exited and been waited for.
-func childrenCPU() time.Duration { return usage(syscall.RUSAGE_CHILDREN) }
-
-func usage(who int) time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(who, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 // serverCPU returns the CPU time of the redis-server with a resolution of 10 ms, or 0 if the time

@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
 )
 
@@ -80,7 +79,7 @@ func (e *env) runPeer(ctx context.Context, work, stream string, records, callers
 	flags = append(flags, "-redis", "127.0.0.1:"+e.port, "-dir", dir, "-stream", stream, "-n", strconv.Itoa(records), "-callers", strconv.Itoa(callers))
 	cmd := exec.CommandContext(ctx, program, append(flags, work)...)
 	cmd.Stderr = &stderr
-	syscall.Sync() // the peer must not pay for writing back its input or earlier files
+	flushPageCache() // the peer must not pay for writing back its input or earlier files
 	out, err := cmd.Output()
 	if err != nil {
 		return sample{}, fmt.Errorf("peer %s: %w: %s", work, err, stderr.String())

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -191,7 +192,7 @@ func startConsumerProcess(t *testing.T, cfg consumerProcessConfig, onLine func(p
 	p := &consumerProcess{t: t, cfg: cfg, cmd: exec.Command(self), ready: make(chan struct{}), ended: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), consumerEnv+"="+string(text))
 	p.cmd.Stderr = os.Stderr
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	p.cmd.SysProcAttr = devredis.DiesWithParent()
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

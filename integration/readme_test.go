@@ -13,8 +13,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/signals"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -112,7 +114,7 @@ func shell(t *testing.T, block, flags string) *exec.Cmd {
 	t.Helper()
 	home := t.TempDir()
 	starter := filepath.Join(t.TempDir(), "start")
-	script := fmt.Sprintf(`cd %q && PATH= EVTLOG_REDIS_SERVER= XDG_CACHE_HOME=$PWD exec "$@" %s`, home, flags)
+	script := fmt.Sprintf(`cd %q && PATH= EVTLOG_REDIS_SERVER= HOME=$PWD XDG_CACHE_HOME=$PWD exec "$@" %s`, home, flags)
 	if err := os.WriteFile(starter, []byte(script), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +136,7 @@ func printedBy(t *testing.T, cmd *exec.Cmd) string {
 // serveUntilCleanup runs a server command until the test ends, and waits until url returns 200.
 func serveUntilCleanup(t *testing.T, cmd *exec.Cmd, url string) {
 	t.Helper()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = devredis.OwnProcessGroup()
 	pipe, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +147,7 @@ func serveUntilCleanup(t *testing.T, cmd *exec.Cmd, url string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) // as Ctrl-C does
+		_ = signals.SendToGroup(cmd.Process, syscall.SIGINT) // as Ctrl-C does
 		_, _ = io.Copy(t.Output(), out)
 		_ = cmd.Wait()
 	})

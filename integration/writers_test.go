@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/signals"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -189,9 +189,9 @@ func injectRandomFault(random *rand.Rand, proxy *faultproxy.Proxy, program *os.P
 		proxy.Swallow(random.IntN(10), 1)
 		proxy.CutAll()
 	default:
-		_ = program.Signal(syscall.SIGSTOP)
+		_ = program.Signal(signals.Stop)
 		wait.Pace(time.Duration(random.IntN(500)) * time.Millisecond)
-		_ = program.Signal(syscall.SIGCONT)
+		_ = program.Signal(signals.Continue)
 	}
 }
 

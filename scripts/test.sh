@@ -14,6 +14,7 @@
 #
 # --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl, ps, mkfs.ext4 and mount, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
+# On macOS, run "brew install redis" first. This script must work with the bash 3.2 and the BSD tools of macOS.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -141,6 +142,7 @@ tmp=$(mktemp -d)
 trap 'rm -r "$tmp"' EXIT
 
 has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/dl"
+has redis-server || has apt-get || fail "redis-server is not on PATH; install Redis 7 or later, on macOS with: brew install redis"
 apt_install redis-server
 if $tools || [ "$mode" = --long ]; then
 	PATH=$PATH:/usr/sbin # where Debian puts nginx

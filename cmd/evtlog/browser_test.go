@@ -42,7 +42,7 @@ var (
 func startDemo(t *testing.T) (url string) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "demo", "--listen", "127.0.0.1:0")
-	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+redistest.SocketDir(t))
 	says, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)

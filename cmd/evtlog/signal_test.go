@@ -23,7 +23,7 @@ import (
 func startCommand(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in io.WriteCloser, out *bufio.Reader) {
 	t.Helper()
 	cmd = exec.Command(os.Args[0], args...)
-	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+redistest.SocketDir(t))
 	cmd.Stderr = stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
+	"github.com/evtlog/evtlog/internal/testing/signals"
 )
 
 // process is a part of the system that can be killed, paused and started again.
@@ -116,8 +117,8 @@ func (p *process) kill() {
 	if cmd == nil {
 		return
 	}
-	if cmd.Process.Signal(syscall.SIGSTOP) == nil { // it has not ended, so the process group is its own
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // a fork of Redis would finish its snapshot
+	if cmd.Process.Signal(signals.Stop) == nil { // it has not ended, so the process group is its own
+		_ = signals.SendToGroup(cmd.Process, syscall.SIGKILL) // a fork of Redis would finish its snapshot
 	}
 	_ = cmd.Process.Kill()
 	<-ended
@@ -149,9 +150,9 @@ func (p *process) freezeDuring(f func()) {
 	p.mu.Lock()
 	running := p.cmd.Process
 	p.mu.Unlock()
-	_ = running.Signal(syscall.SIGSTOP)
+	_ = running.Signal(signals.Stop)
 	f()
-	_ = running.Signal(syscall.SIGCONT)
+	_ = running.Signal(signals.Continue)
 }
 
 // tell writes a line to the standard input of the process.

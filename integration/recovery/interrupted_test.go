@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/evtlog/evtlog/archive/archivefile"
@@ -22,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/signals"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -53,8 +53,7 @@ func recoverAndDie(url, path, lastScript string) error {
 		}
 		number := scripts.Add(1)
 		if fmt.Sprint(number) == lastScript {
-			syscall.Kill(os.Getpid(), syscall.SIGKILL)
-			select {}
+			signals.KillSelf()
 		}
 	})
 	rt, err := runtime.Start(ctx, runtime.Config{Redis: redis})

@@ -8,3 +8,7 @@ import "syscall"
 func DiesWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }
+
+// OwnProcessGroup returns attributes that keep Ctrl-C from reaching a child. On Linux, the child
+// also dies with this process.
+func OwnProcessGroup() *syscall.SysProcAttr { return DiesWithParent() }

@@ -126,7 +126,7 @@ func TestOpenSelectsTheDatabase(t *testing.T) {
 
 func TestOpenUnixSocket(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "r.sock")
+	path := filepath.Join(redistest.SocketDir(t), "r.sock")
 	redistest.Start(t, "--unixsocket", path)
 	c := openAt(t, Config{URL: "unix://" + path + "?db=2"})
 	fill(t, c.Log(feed(t)), 1, 3)

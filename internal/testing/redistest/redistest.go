@@ -20,7 +20,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
+	"github.com/evtlog/evtlog/internal/testing/signals"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -120,7 +122,7 @@ func (s *Server) Stop() { s.signal(syscall.SIGTERM) }
 func (s *Server) Pause() {
 	s.t.Helper()
 	wait.For(s.t, "the server to stop", func() bool {
-		s.raw(syscall.SIGSTOP)
+		s.raw(signals.Stop)
 		return !s.hasRunningThread()
 	})
 }
@@ -128,6 +130,7 @@ func (s *Server) Pause() {
 // haltedThread matches the status of a thread that is stopped or has ended.
 var haltedThread = regexp.MustCompile(`State:\s+[TtZX]`)
 
+// hasRunningThread is always false without /proc. macOS suspends all threads as it sends the signal.
 func (s *Server) hasRunningThread() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +145,7 @@ func (s *Server) hasRunningThread() bool {
 }
 
 // Resume continues a paused process.
-func (s *Server) Resume() { s.raw(syscall.SIGCONT) }
+func (s *Server) Resume() { s.raw(signals.Continue) }
 
 // Restart starts the server again, on the same address and directory, after
 // Kill or Stop.
@@ -256,8 +259,7 @@ func (s *Server) logFile() string { return filepath.Join(s.Dir, "redis.log") }
 func (s *Server) run() error {
 	_ = os.Remove(s.logFile())
 	cmd := Command(s.args...)
-	// The server dies with the test process, even when that is killed.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = devredis.DiesWithParent()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("redistest: %w", err)
 	}
@@ -291,7 +293,7 @@ func (s *Server) signal(sig syscall.Signal) {
 	if p == nil {
 		return
 	}
-	_ = p.cmd.Process.Signal(syscall.SIGCONT)
+	_ = p.cmd.Process.Signal(signals.Continue)
 	_ = p.cmd.Process.Signal(sig)
 	<-p.ended
 }
@@ -302,6 +304,18 @@ func (s *Server) raw(sig syscall.Signal) {
 	if s.proc != nil {
 		_ = s.proc.cmd.Process.Signal(sig)
 	}
+}
+
+// SocketDir is like t.TempDir, but its path leaves room for a Unix socket. macOS limits a socket's
+// path to 103 bytes, of which its temporary directory takes 49.
+func SocketDir(t testing.TB) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
 }
 
 // FreeAddr returns a loopback address that is free at the moment.
