@@ -266,9 +266,9 @@ func TestTypesMarshalRejectsEventsThatCannotRoundTrip(t *testing.T) {
 	}
 }
 
-func TestTypesHandlerSkipsOnlyRecordsThatNameAnotherType(t *testing.T) {
+func TestTypesHandlerSkipsOnlyIgnoredTypes(t *testing.T) {
 	cents := evtlog.F("data", `{"Cents":5}`)
-	handler := orderEvents.Handler(func(context.Context, evtlog.Delivery, any) error { return io.EOF })
+	handler := orderEvents.Handler(func(context.Context, evtlog.Delivery, any) error { return io.EOF }, "shipped")
 	for _, c := range []struct {
 		want   string
 		fields []evtlog.Field
@@ -276,6 +276,10 @@ func TestTypesHandlerSkipsOnlyRecordsThatNameAnotherType(t *testing.T) {
 		{"handled", []evtlog.Field{evtlog.F("type", "paid"), cents}},
 		{"skipped", []evtlog.Field{evtlog.F("type", "shipped"), cents}},
 		{"skipped", []evtlog.Field{evtlog.F("type", "shipped"), evtlog.F("data", "{")}},
+		{"retried", []evtlog.Field{evtlog.F("type", "gifted"), cents}},
+		{"retried", []evtlog.Field{evtlog.F("type", "shipped.v2"), cents}},
+		{"retried", []evtlog.Field{evtlog.F("type", "paid"), evtlog.F("data", `{"Cents":5,"Fee":1}`)}},
+		{"dead", []evtlog.Field{evtlog.F("type", "paid"), evtlog.F("data", "{")}},
 		{"dead", []evtlog.Field{cents}},
 		{"dead", []evtlog.Field{evtlog.F("type", ""), cents}},
 		{"dead", []evtlog.Field{evtlog.F("type", "paid")}},
@@ -284,7 +288,8 @@ func TestTypesHandlerSkipsOnlyRecordsThatNameAnotherType(t *testing.T) {
 	} {
 		err := handler(t.Context(), evtlog.Delivery{Record: recordOf(c.fields...)})
 		_, dead := errors.AsType[*evtlog.DeadError](err)
-		if is := map[string]bool{"handled": errors.Is(err, io.EOF), "skipped": err == nil, "dead": dead}; !is[c.want] {
+		handled := errors.Is(err, io.EOF)
+		if is := map[string]bool{"handled": handled, "retried": err != nil && !dead && !handled, "skipped": err == nil, "dead": dead}; !is[c.want] {
 			t.Errorf("%q: %v; want it %s", c.fields, err, c.want)
 		}
 	}
@@ -308,11 +313,11 @@ func ExampleTypes() {
 	type Paid struct{ Cents int }
 	events := evtlog.Types[any]{"placed": Placed{}, "paid": Paid{}}
 
-	// This handler knows one of the types, and skips the others.
+	// This handler knows one of the types, and ignores the other.
 	book := evtlog.Types[Paid]{"paid": {}}.Handler(func(_ context.Context, _ evtlog.Delivery, paid Paid) error {
 		fmt.Println("booked", paid.Cents)
 		return nil
-	})
+	}, "placed")
 
 	for _, event := range []any{Placed{Item: "tea"}, Paid{Cents: 450}} {
 		fields, err := events.Marshal(event) // give fields to Append

@@ -1,7 +1,6 @@
 package evtlog_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log"
@@ -73,28 +72,6 @@ func TestCheckRejectsAnUpcastThatIsNeverCalled(t *testing.T) {
 		err := evtlog.Types[any]{"charged": old, "charged.v2": Charged{}}.Check()
 		if (err == nil) != valid {
 			t.Errorf("%T: the error is %v", old, err)
-		}
-	}
-}
-
-func TestHandlerDoesNotSkipAnotherVersionOfItsType(t *testing.T) {
-	for _, c := range []struct {
-		registered, stored string
-		dead               bool
-	}{
-		{"charged.v2", "charged", true},
-		{"charged", "charged.v2", true},
-		{"charged-v9", "charged-v10", true},
-		{"ChargedV2", "Charged", true},
-		{"charged", "shipped.v2", false},
-		{"charged", "charged.v", false},
-		{"level1", "level2", false},
-		{"ipv4", "ipv6", false},
-	} {
-		handler := evtlog.Types[Charged]{c.registered: {}}.Handler(func(context.Context, evtlog.Delivery, Charged) error { return nil })
-		err := handler(t.Context(), evtlog.Delivery{Record: recordOf(evtlog.F("type", c.stored), evtlog.F("data", "{}"))})
-		if _, dead := errors.AsType[*evtlog.DeadError](err); dead != c.dead {
-			t.Errorf("a handler of %s returns %v for %s", c.registered, err, c.stored)
 		}
 	}
 }

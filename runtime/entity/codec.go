@@ -2,23 +2,19 @@ package entity
 
 import (
 	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/codec/eventjson"
 	"github.com/evtlog/evtlog/internal/codec/upcast"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// A handler may ignore parts of an event, but a state that is built from partly decoded events is
-// silently wrong. Entities and views therefore decode strictly, and new events must survive a round trip.
-
-const jsonSpace = " \t\r\n"
+// A state that is built from partly decoded events is silently wrong. Entities and views therefore
+// decode strictly, and new events must survive a round trip.
 
 // marshal returns the record fields for an event. seq is the event's sequence number within its
 // key.
@@ -45,7 +41,7 @@ func (c *Config[S, E]) unmarshal(r evtlog.Record) (none E, err error) {
 		if err := r.Unmarshal(target.Interface()); err != nil {
 			return none, err
 		}
-	} else if err := decodeStrictly(data, target); err != nil {
+	} else if err := eventjson.Decode(data, target.Interface()); err != nil {
 		return none, fmt.Errorf("record %s does not fit %s: %w; deploy a release that knows the event, keep a renamed field's old name in a json tag, or keep the old type and give it an Upcast method", r.ID, t, err)
 	}
 	return c.latest(target.Elem())
@@ -79,24 +75,6 @@ func eventJSON(fields []evtlog.Field) (data string, ok bool) {
 	return data, count == 1 && utf8.ValidString(data)
 }
 
-// decodeStrictly decodes data into the value that target points to, and rejects unknown members.
-func decodeStrictly(data string, target reflect.Value) error {
-	data = strings.Trim(data, jsonSpace)
-	kind := target.Elem().Kind()
-	if data == "null" && kind != reflect.Slice && kind != reflect.Map {
-		return errors.New("the event is null")
-	}
-	decoder := json.NewDecoder(strings.NewReader(data))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(target.Interface()); err != nil {
-		return err
-	}
-	if decoder.InputOffset() < int64(len(data)) {
-		return errors.New("text follows the JSON value")
-	}
-	return nil
-}
-
 // latest converts a decoded event to its current type.
 func (c *Config[S, E]) latest(decoded reflect.Value) (E, error) {
 	event, _ := reflect.TypeAssert[E](decoded) // cannot fail, because the type is that of an E
@@ -112,7 +90,7 @@ func (c *Config[S, E]) roundTrip(event E, fields []evtlog.Field) (none E, err er
 	original := reflect.ValueOf(event)
 	target := reflect.New(original.Type())
 	data, _ := eventJSON(fields)
-	if err := decodeStrictly(data, target); err != nil {
+	if err := eventjson.Decode(data, target.Interface()); err != nil {
 		return none, fmt.Errorf("cannot store %T: its JSON cannot be decoded: %w; use fields of concrete types, or add an UnmarshalJSON method", event, err)
 	}
 	if path, differs := difference(original, target.Elem()); differs {

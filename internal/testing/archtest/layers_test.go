@@ -23,7 +23,7 @@ var layers = [][]group{
 	{{"internal/redis"}, {"internal/storage", "archive", "archive/replica/client"}},
 	{{"internal/codec"}},
 	{{".", "evtid", "keyspace", "notice"}},
-	{{"internal/codec/redact", "internal/codec/upcast"}}, // used by the root package
+	{{"internal/codec/eventjson", "internal/codec/redact", "internal/codec/upcast"}}, // used by the root package
 }
 
 func TestImportsPointDownwards(t *testing.T) {
