@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/eventjson"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
@@ -152,7 +153,11 @@ func decodeSnapshot(records []evtlog.Record) (s snapshot, err error) {
 	for _, r := range records {
 		part := snapshot{id: r.ID}
 		text, _ := r.Get(snapshotField)
-		if err := json.Unmarshal([]byte(text), &part); err != nil {
+		err := eventjson.Decode(text, &part)
+		if eventjson.IsUnknown(err) { // the next snapshot would drop the unknown part
+			return snapshot{}, fmt.Errorf("cannot read the settings and group positions in record %s: %w; use the version of evtlog that wrote them", r.ID, err)
+		}
+		if err != nil {
 			return snapshot{}, fmt.Errorf("record %s is not a valid snapshot of group positions: %w", r.ID, err)
 		}
 		for group, at := range part.Groups {
