@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"context"
-	"strings"
 
 	"github.com/evtlog/evtlog"
 )
@@ -11,7 +10,7 @@ import (
 // Redis loses data. [entitylog.Log] documents the methods.
 
 func (l *entityLog) WaitForCause(ctx context.Context, d evtlog.Delivery) error {
-	source := l.stream.rt.streamOrDead(d.Stream)
+	source := l.stream.rt.Stream(d.Stream)
 	if source == nil {
 		return configError("Delivery.Stream", d.Stream, "is not open in the runtime of the entities; open both streams in one runtime")
 	}
@@ -33,7 +32,7 @@ func (l *entityLog) WaitForResult(ctx context.Context, id evtlog.ID) error {
 
 // archiveVisible waits until a record that a user has seen is archived, if the stream has an archive.
 func (s *Stream) archiveVisible(ctx context.Context, id evtlog.ID) error {
-	revealsOnlyArchived := s.cfg.Durability == Commit && s.role != deadLetterRole
+	revealsOnlyArchived := s.cfg.Durability == Commit
 	if s.archive == nil || revealsOnlyArchived {
 		return nil
 	}
@@ -41,15 +40,3 @@ func (s *Stream) archiveVisible(ctx context.Context, id evtlog.ID) error {
 }
 
 func (s *Stream) hasExternalArchive() bool { return s.archive == nil && s.isArchived() }
-
-// streamOrDead is like [Runtime.Stream], but also finds the dead-letter streams of open streams.
-func (rt *Runtime) streamOrDead(name evtlog.StreamName) *Stream {
-	if s := rt.Stream(name); s != nil || !name.IsDead() {
-		return s
-	}
-	source := rt.streamOrDead(name[:strings.LastIndex(string(name), ".")])
-	if source == nil {
-		return nil
-	}
-	return source.Dead()
-}

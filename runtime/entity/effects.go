@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/handlercall"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -42,6 +43,10 @@ var (
 // the same key twice. Never rename an effect or its source stream, because old records would then
 // count as new.
 //
+// Pass the handler's context, or one derived from it. DoFor then rejects a second call for the same
+// effect within one call of the handler, unless the first has failed. DoFor also rejects a delivery
+// from a dead-letter stream, because the original record may already have had its effect.
+//
 // Effects are remembered only in the key's own records, which has two consequences:
 //
 //   - If decide returns an error or no events, a redelivery runs decide again. To make a refusal
@@ -68,6 +73,18 @@ func (es *Entities[S, E]) DoFor(ctx context.Context, key string, d evtlog.Delive
 	if err := checkEffect(d, effect); err != nil {
 		return Result[S, E]{}, es.failure(key, err)
 	}
+	release, claimed := handlercall.Claim(ctx, handlercall.Effect{Source: d.Stream, Cause: d.ID, Target: es.log.Name(), Key: key, Name: effect})
+	if !claimed {
+		return Result[S, E]{}, es.failure(key, fmt.Errorf("the handler has already called DoFor with the effect %q for record %s; combine the commands for one key, or give each its own effect name", effect, d.ID))
+	}
+	result, err := es.applyEffect(ctx, key, d, effect, decide)
+	if err != nil {
+		release()
+	}
+	return result, err
+}
+
+func (es *Entities[S, E]) applyEffect(ctx context.Context, key string, d evtlog.Delivery, effect string, decide func(S) ([]E, error)) (Result[S, E], error) {
 	// Without this wait, the effect could survive a loss of Redis that its cause does not survive.
 	if err := es.log.WaitForCause(ctx, d); err != nil {
 		return Result[S, E]{}, es.failure(key, err)
@@ -86,6 +103,9 @@ func (es *Entities[S, E]) DoFor(ctx context.Context, key string, d evtlog.Delive
 func checkEffect(d evtlog.Delivery, effect string) error {
 	if d.ID.IsZero() || d.Stream == "" {
 		return errNoDelivery
+	}
+	if d.Stream.IsDead() {
+		return fmt.Errorf("record %s of %s is a dead letter, whose original may already have had its effect; retry the dead letter, which redelivers the original", d.ID, d.Stream)
 	}
 	if effect == "" || len(effect) > maxEffectNameBytes || !utf8.ValidString(effect) {
 		return errEffectName

@@ -81,11 +81,11 @@ func (p *process) creditAll(deliveries ...evtlog.Delivery) {
 func TestDoForIdentifiesAnEffectByKeyStreamRecordAndName(t *testing.T) {
 	t.Parallel()
 	p := onTestClock(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive()}, config{})
-	payments := p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive()})
+	p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive()})
 	older, d := evtlogtest.Delivery(paymentsName), evtlogtest.Delivery(paymentsName)
 	otherGroup, otherStream := d, d
 	otherGroup.Group = "renamed"
-	otherStream.Stream = payments.Dead().Name()
+	otherStream.Stream = streamName
 	for i, c := range []struct {
 		key, effect string
 		delivery    evtlog.Delivery
@@ -470,7 +470,7 @@ func TestDoForRejectsInvalidCalls(t *testing.T) {
 		"64 bytes":               second(p.DoFor(ctx, "ada", d, strings.Repeat("x", 65), deposit(1))),
 		"UTF-8":                  second(p.DoFor(ctx, "ada", d, "\xff", deposit(1))),
 		"has no ID":              p.credit(ctx, evtlog.Delivery{}),
-		"is not open":            p.credit(ctx, evtlogtest.Delivery("bank/other.dead")),
+		"is not open":            p.credit(ctx, evtlogtest.Delivery("bank/other")),
 		"ExternalArchive":        p.credit(ctx, evtlogtest.Delivery(paymentsName)),
 		"both streams":           external.credit(ctx, evtlogtest.Delivery(paymentsName)),
 	} {
