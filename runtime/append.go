@@ -107,7 +107,7 @@ func (s *Stream) sendAtomic(ctx context.Context, a *redislog.AtomicRequest) (pub
 		return publisher.AtomicResult{}, err
 	}
 	a.Window = s.idempotencyWindow()
-	result, err := s.writer.AppendAtomic(ctx, a, preconditionLog{s, a.Key})
+	result, err := s.writer.AppendAtomic(ctx, a, preconditionLog{stream: s, key: a.Key, isIdempotent: a.IdempotencyKey != ""})
 	err = s.confirm(ctx, result.ID, err)
 	if result.Duplicate && errors.Is(err, errRemoved) && s.checkEpoch(ctx, result.Epoch) == nil {
 		return result, nil // Redis has lost nothing, so the record was archived and has expired
@@ -168,11 +168,16 @@ func (s *Stream) checkEpoch(ctx context.Context, epoch string) error {
 type preconditionLog struct {
 	stream *Stream
 	key    string
+	// isIdempotent is true if the append has an idempotency key.
+	isIdempotent bool
 }
 
 // AwaitRecovery implements [publisher.Log].
 func (g preconditionLog) AwaitRecovery(ctx context.Context) error {
 	g.stream.activity.Touch() // if ctx ends first, the actor "recovery" finishes the work
+	if g.isIdempotent {
+		return g.stream.recovery.AwaitKeys(ctx)
+	}
 	_, err := g.stream.recovery.Await(ctx)
 	return err
 }

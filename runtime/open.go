@@ -32,7 +32,8 @@ import (
 // archive or the bucket does not make Open fail.
 //
 // Open also returns a ConfigError if a writer disagrees with the stream's stored [Settings], or if
-// an archived stream has neither an archive nor [StreamConfig.ExternalArchive].
+// an archived stream has neither an archive nor [StreamConfig.ExternalArchive]. It refuses [Commit]
+// durability in the same way if the maxmemory-policy of Redis is known to evict keys.
 //
 // In a data directory, Open waits if an operator's command is appending to the stream or deleting
 // it.
@@ -107,6 +108,11 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 
 // open starts the stream's actors and registers the stream with the runtime.
 func (s *Stream) open(ctx context.Context) error {
+	if s.cfg.Durability == Commit {
+		if err := s.rt.settings.checkCommit(ctx); err != nil {
+			return err
+		}
+	}
 	if err := s.checkAdoption(ctx); err != nil {
 		return err
 	}

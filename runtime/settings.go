@@ -27,6 +27,8 @@ type settingsChecker struct {
 	mu sync.Mutex
 	// warnings contains the warnings that were reported. It survives a restart of the actor.
 	warnings []string
+	// evictionPolicy is the maxmemory-policy of a server that evicts keys, or "".
+	evictionPolicy string
 }
 
 func (s *settingsChecker) spec() supervise.Spec {
@@ -47,7 +49,11 @@ func (s *settingsChecker) check(ctx context.Context) {
 		return
 	}
 	var warnings []string
+	var evictionPolicy string
 	for _, info := range servers {
+		if info.Evicts() {
+			evictionPolicy = info.MaxMemoryPolicy
+		}
 		for _, w := range info.Warnings {
 			if len(servers) > 1 {
 				w = info.Addr + ": " + w
@@ -58,10 +64,29 @@ func (s *settingsChecker) check(ctx context.Context) {
 	s.mu.Lock()
 	before := s.warnings
 	s.warnings = warnings
+	s.evictionPolicy = evictionPolicy
 	s.mu.Unlock()
 	for _, e := range settingsChanged(before, warnings) {
 		s.observer.Emit(e)
 	}
+}
+
+// checkCommit returns an error if Redis is known to evict keys, which breaks the guarantee of [Commit].
+func (s *settingsChecker) checkCommit(ctx context.Context) error {
+	if s.evictionErr() == nil {
+		return nil
+	}
+	s.check(ctx) // an operator may just have corrected the setting
+	return s.evictionErr()
+}
+
+func (s *settingsChecker) evictionErr() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.evictionPolicy == "" {
+		return nil
+	}
+	return configError("Durability", "commit", "Redis has maxmemory-policy "+s.evictionPolicy+", which can evict idempotency keys, so a retry could be stored twice; set maxmemory-policy noeviction")
 }
 
 // ServerWarnings returns a message for each Redis setting that could lose records, as of the last

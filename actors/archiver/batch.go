@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
@@ -89,6 +90,9 @@ func (w *worker) archiveBatch(ctx context.Context, batch redislog.Batch) error {
 	}
 	prev, last := w.state.Published, batch.Records[len(batch.Records)-1].ID
 	w.inSync = false
+	if err := w.noteArchiving(ctx, batch); err != nil {
+		return err
+	}
 	began := time.Now()
 	watermark, err := w.arch.Append(ctx, w.cfg.Stream, prev, batch.Records)
 	if errors.Is(err, archive.ErrConflict) {
@@ -107,11 +111,23 @@ func (w *worker) archiveBatch(ctx context.Context, batch redislog.Batch) error {
 		w.cfg.Memory.NoteProgress()
 	}
 	w.cfg.Observer.Emit(notice.Archived{Stream: w.cfg.Stream, After: prev, To: watermark, Records: len(batch.Records), Took: time.Since(began)})
+	if err := w.noteArchiving(ctx, batch); err != nil {
+		return err
+	}
 	if err := w.log.PublishWatermark(ctx, w.state, watermark); err != nil {
 		return restartIfOutdated(err)
 	}
 	w.state.Published, w.inSync = watermark, true
 	return nil
+}
+
+// noteArchiving calls [recovery.Recoverer.NoteArchiving], which explains why a batch needs two calls.
+func (w *worker) noteArchiving(ctx context.Context, batch redislog.Batch) error {
+	err := w.recoverer.NoteArchiving(ctx, w.state, batch.Records)
+	if errors.As(err, new(*recovery.RequestError)) {
+		return w.arch.wrapError(ctx, w.cfg.Stream, "append", err)
+	}
+	return restartIfOutdated(err)
 }
 
 // readBatch returns the next records to archive, or errRestartCycle if in.Epoch has ended. It

@@ -478,11 +478,12 @@ func taggedRecord(t *testing.T, request string, at time.Time) evtlog.Record {
 	return evtlog.Record{ID: id, Fields: append(slices.Clone(event), once.Field())}
 }
 
+// Recovery allows a tenth of the window for the time that archiving took.
 func TestRestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store, now := wait.Context(t), redistest.Start(t), archivetest.NewMemory(), time.Now()
 	records := []evtlog.Record{
-		taggedRecord(t, "expired", now.Add(-61*time.Minute)),
+		taggedRecord(t, "expired", now.Add(-67*time.Minute)),
 		taggedRecord(t, "old", now.Add(-20*time.Minute)),
 		taggedRecord(t, "before the clock was set back", now.Add(24*time.Hour)),
 	}
@@ -492,7 +493,7 @@ func TestRestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	plain.wantDuplicate(t, s, "old", records[1].ID)
 	plain.wantDuplicate(t, s, "before the clock was set back", records[2].ID)
 	plain.first(t, s, "expired")
-	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
+	for i, most := range map[int]time.Duration{1: 46 * time.Minute, 2: time.Hour} {
 		once, _ := wire.ParseIdempotencyTag(records[i])
 		ms, err := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", redislog.IdempotencyKey(name, once.Hash)), ":"))
 		if left := time.Duration(ms) * time.Millisecond; err != nil || left > most || left < most/2 {

@@ -124,7 +124,7 @@ func diagnoseEviction(i redislog.ServerInfo) Diagnosis {
 	case strings.HasPrefix(p, "allkeys-"):
 		return failed(check, p+" can evict entire streams and their consumer groups", next)
 	default:
-		return Diagnosis{Check: check, State: Warning, Detail: p + " can evict leases, which would let two consumers use the same name", Next: next}
+		return Diagnosis{Check: check, State: Warning, Detail: p + " can evict idempotency keys and leases, so a retry can be stored twice, and Commit durability is refused", Next: next}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -62,16 +63,23 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 		}
 		return nil
 	}
+	state, err = r.awaitAndReport(self, state, requested)
+	if err != nil {
+		return err
+	}
+	return r.restoreMissingKeys(ctx, state)
+}
+
+// awaitAndReport recovers a stream that was found in the given state, and reports a slow recovery.
+func (r *Recoverer) awaitAndReport(self *supervise.Self, state redislog.State, requested bool) (redislog.State, error) {
 	if !state.Ready() && self.Component.Node().State == notice.Ready {
 		stop := reportIfSlow(self)
 		defer stop()
 	}
 	if requested {
-		_, err = r.Await(ctx)
-		return err
+		return r.Await(self.Context())
 	}
-	_, err = r.AwaitReadable(ctx)
-	return err
+	return r.AwaitReadable(self.Context())
 }
 
 // peerWait explains the wait of a process without the archive. Only a long wait is a fault, because

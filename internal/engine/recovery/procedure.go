@@ -53,6 +53,9 @@ type procedure struct {
 	archived archiveState
 	// settings are those that the stream has after the recovery.
 	settings redislog.Settings
+	// firstWithKey is the oldest unpublished record with an idempotency key that both Redis and the archive
+	// contain, or zero. Its write may have reached the archive only now, at the end of an outage.
+	firstWithKey evtid.ID
 }
 
 func (p *procedure) run(ctx context.Context) (err error) {
@@ -154,6 +157,9 @@ func (p *procedure) compare(ctx context.Context) (matches bool, err error) {
 			if archived.ID != inRedis.ID || !slices.Equal(archived.Fields, inRedis.Fields) {
 				return false, nil
 			}
+			if p.firstWithKey.IsZero() && hasIdempotencyKey(archived) {
+				p.firstWithKey = archived.ID
+			}
 		}
 	}
 	_, err, more := nextArchived()
@@ -182,20 +188,6 @@ func (p *procedure) diverge(ctx context.Context) error {
 	return p.reportUnarchived(ctx, suspect)
 }
 
-// restoreKeys copies the unexpired idempotency keys of the records in span from the archive to Redis.
-func (p *procedure) restoreKeys(ctx context.Context, span redislog.Span) error {
-	if span.Empty() {
-		return nil
-	}
-	now, err := p.log.Time(ctx)
-	if err != nil {
-		return err
-	}
-	newestExpired, _ := evtid.Before(now.Add(-p.settings.Window)) // zero if that time is before all IDs
-	span.After = evtid.Later(span.After, newestExpired)
-	return p.log.RestoreKeys(ctx, p.state, p.archivedRecords(ctx, span), now, p.settings.Window)
-}
-
 func (p *procedure) finish(ctx context.Context) error {
 	if p.archived.Settings.Window < p.settings.Window { // Redis has only the keys of the shorter window
 		if err := p.restoreKeys(ctx, redislog.Span{To: p.state.Published}); err != nil {
@@ -207,6 +199,9 @@ func (p *procedure) finish(ctx context.Context) error {
 			return &RequestError{"store the stream's settings in the archive", err}
 		}
 		p.verified.Store(new(p.settings.Archive))
+	}
+	if err := p.storeBacklog(ctx, p.state, p.settings.Window, p.firstWithKey); err != nil {
+		return err
 	}
 	if err := p.log.FinishRecovery(ctx, p.state, p.archived.watermark, p.settings); err != nil {
 		return err

@@ -31,6 +31,7 @@ type Stored struct {
 	// Exists is false if the archive has no snapshot.
 	Exists   bool
 	Settings redislog.Settings
+	Backlogs []Backlog
 }
 
 // Snapshots stores a stream's group positions and settings in the archive. Package
@@ -43,6 +44,8 @@ type Snapshots interface {
 	RestoreGroups(ctx context.Context, in redislog.State, watermark evtid.ID) error
 	// StoreSettings replaces the stored settings prev with next.
 	StoreSettings(ctx context.Context, in redislog.State, prev, next redislog.Settings) error
+	// UpdateBacklogs passes the stored backlogs to update, and stores the result if it has changed.
+	UpdateBacklogs(ctx context.Context, in redislog.State, update func([]Backlog) (next []Backlog, changed bool)) error
 }
 
 // Config configures a [Recoverer].
@@ -88,6 +91,10 @@ type Recoverer struct {
 	// requested is true if another process is waiting for the stream.
 	requested atomic.Bool
 	component atomic.Pointer[supervise.Component]
+	// clock is the last reading of the Redis clock.
+	clock atomic.Pointer[clockReading]
+	// bucketLock allows one restore of the idempotency keys in the bucket at a time.
+	bucketLock chan struct{}
 
 	// lock allows one attempt at a time, and protects progress. It is a channel so that waiting for
 	// it can be cancelled.
@@ -99,7 +106,7 @@ type Recoverer struct {
 
 // New returns the Recoverer of cfg.Log's stream. It performs no I/O.
 func New(cfg Config) *Recoverer {
-	return &Recoverer{cfg: cfg, log: cfg.Log, stream: cfg.Log.Stream(), lock: make(chan struct{}, 1), leaseOwner: rand.Text()}
+	return &Recoverer{cfg: cfg, log: cfg.Log, stream: cfg.Log.Stream(), lock: make(chan struct{}, 1), bucketLock: make(chan struct{}, 1), leaseOwner: rand.Text()}
 }
 
 // Await returns the stream's state once the stream is ready, and initialises a new stream. If the
@@ -206,7 +213,7 @@ func (r *Recoverer) StoredSettings(ctx context.Context) (redislog.Settings, erro
 
 func (r *Recoverer) await(ctx context.Context, g goal) (redislog.State, error) {
 	if r.cfg.Archive == nil {
-		return r.awaitPeer(ctx)
+		return r.awaitPeer(ctx, r.log.NeedsRecovery)
 	}
 	for {
 		state, err := r.log.State(ctx)
@@ -242,8 +249,8 @@ func explain(err error) error {
 	return waitingFor(err)
 }
 
-// awaitPeer wakes the processes that have the archive, and waits until one has recovered the stream.
-func (r *Recoverer) awaitPeer(ctx context.Context) (redislog.State, error) {
+// awaitPeer wakes the processes that have the archive, and waits until mustWait returns false.
+func (r *Recoverer) awaitPeer(ctx context.Context, mustWait func(redislog.State) bool) (redislog.State, error) {
 	if r.cfg.Source != nil {
 		if _, err := r.cfg.Source.Await(ctx); err != nil {
 			return redislog.State{}, err
@@ -255,7 +262,7 @@ func (r *Recoverer) awaitPeer(ctx context.Context) (redislog.State, error) {
 		if err != nil {
 			return state, err
 		}
-		if !r.log.NeedsRecovery(state) {
+		if !mustWait(state) {
 			return state, nil
 		}
 		if polls%pollsPerRequest == 0 {

@@ -224,6 +224,7 @@ func persist(c *client, a *arguments) (any, error) {
 
 func pExpire(c *client, a *arguments) (any, error) {
 	db, key, ms, onlyLater := c.server.db, a.word(), a.integer(), a.option("GT")
+	onlyFirst := !onlyLater && a.option("NX")
 	value, err := lookup[any](c, a, key)
 	at, expires := db.deadlines[key]
 	switch {
@@ -232,6 +233,8 @@ func pExpire(c *client, a *arguments) (any, error) {
 	case value == nil:
 		return 0, nil
 	case onlyLater && (!expires || db.now+ms <= at):
+		return 0, nil
+	case onlyFirst && expires:
 		return 0, nil
 	case ms <= 0:
 		db.delete(key)

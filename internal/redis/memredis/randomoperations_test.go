@@ -453,9 +453,10 @@ func (w *workload) recoverStream() {
 		w.log.Undo(w.ctx, state, w.watermark)
 		for _, r := range w.archived[max(len(w.archived)-5, 0):] {
 			only := func(yield func(evtlog.Record, error) bool) { yield(r, nil) }
-			w.log.RestoreKeys(w.ctx, state, only, r.ID.Time(), time.Hour)
+			w.log.RestoreKeys(w.ctx, state, only, func(evtid.ID) time.Duration { return time.Hour })
 		}
 	}
+	w.log.SetKeysMissing(w.ctx, state, pick(w.Rand, w.watermark, evtid.ID{}, evtid.ID{}, evtid.ID{}))
 	w.log.FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})
 }
 

@@ -42,7 +42,8 @@ const (
 	Duplicate Outcome = "DUPLICATE"
 	// Mismatch means that the idempotency key was already used for different records.
 	Mismatch Outcome = "MISMATCH"
-	// Recovering means that the stream is not ready. Wait for its recovery, and send the append again.
+	// Recovering means that the stream is not ready, or that the append needs idempotency keys that are
+	// not restored yet. Wait for the recovery, and send the append again.
 	Recovering Outcome = "RECOVERING"
 	// Partial means that the append has failed, and that the script could not remove its records.
 	Partial Outcome = "PARTIAL"

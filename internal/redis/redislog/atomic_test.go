@@ -157,3 +157,33 @@ func wantRemovalsCounted(t *testing.T, l *Log) {
 		t.Errorf("%d removals are counted in %+v; %v, %v", epoch.Removed, info, infoErr, epochErr)
 	}
 }
+
+// The watermark can lie between the appends of one script call.
+func TestUndoStartsTheWindowsOfTheIdempotencyKeysThatRemain(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	l = l.client.ArchivedLog(l.stream)
+	state, w := readyState(t, l), writerOf(t, l)
+	request := func(id evtid.ID, hash string) *AtomicRequest {
+		return &AtomicRequest{
+			Precondition: evtlog.Precondition{IdempotencyKey: hash}, Tag: wire.IdempotencyTag{Hash: hash},
+			Window: time.Hour, Records: []evtlog.Record{{ID: id}},
+		}
+	}
+	wantOutcomes(t, w, request(at(1), "archived"), Verification{}, Behind)
+	w.AppendAtomic(request(at(1), "archived"), Verification{}, evtid.ID{})
+	wantOutcomes(t, w, request(at(2), "undone"), Verification{}, Written)
+	if err := l.PublishWatermark(t.Context(), state, at(1)); err != nil {
+		t.Fatal(err)
+	}
+	if ttl := srv.Do("PTTL", IdempotencyKey(l.stream, "undone")); ttl != ":-1" {
+		t.Errorf("PTTL replies %s for the unarchived record, want no expiry", ttl)
+	}
+	state.Published = at(1)
+	if _, err := l.Undo(t.Context(), state, at(1)); err != nil {
+		t.Fatal(err)
+	}
+	if ttl := srv.Do("PTTL", IdempotencyKey(l.stream, "archived")); ttl == ":-1" || ttl == ":-2" {
+		t.Errorf("PTTL replies %s for the archived record, want the rest of the window", ttl)
+	}
+}

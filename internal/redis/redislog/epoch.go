@@ -26,7 +26,7 @@ const MarkerGroup = "evtlog:epoch"
 var (
 	stateScript            = script("epoch", "state")
 	beginEpochScript       = script("epoch", "begin_epoch", "state")
-	publishWatermarkScript = checkedScript("publish_watermark")
+	publishWatermarkScript = checkedScript("windows", "publish_watermark")
 )
 
 // Phase says what is known about a stream's data in Redis.
@@ -66,7 +66,10 @@ type State struct {
 	Published, Trimmed evtid.ID
 	// RolledBack was the archive's watermark when Redis was last found to have diverged.
 	RolledBack evtid.ID
-	Settings   Settings
+	// KeysMissing, if not zero, is the ID up to which idempotency keys still have to be restored from the
+	// bucket. Until then, an append with an idempotency key has the outcome [Recovering].
+	KeysMissing evtid.ID
+	Settings    Settings
 }
 
 // Ready reports whether the stream's data in Redis may be used.
@@ -109,8 +112,8 @@ func stateOf(reply any, err error) (State, error) {
 		return State{}, err
 	}
 	var s State
-	var published, trimmed, rolledBack string
-	err = scan(reply, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack,
+	var keysMissing, published, trimmed, rolledBack string
+	err = scan(reply, &keysMissing, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack,
 		&s.Settings.Archive, &s.Settings.Commit, (*int64)(&s.Settings.Window))
 	if err != nil {
 		return State{}, err
@@ -122,6 +125,10 @@ func stateOf(reply any, err error) (State, error) {
 		}
 	}
 	s.Trimmed, err = idAtOrBelow(trimmed)
+	if err != nil {
+		return State{}, err
+	}
+	s.KeysMissing, err = idAtOrBelow(keysMissing)
 	if err != nil {
 		return State{}, err
 	}
@@ -221,6 +228,6 @@ func (l *Log) publish(ctx context.Context, in State, w evtid.ID, fields ...any) 
 		return badArgument("PublishWatermark", "w", "must not be below the published watermark")
 	}
 	keys := []string{l.stream.Key(), l.stream.Archived(), CommittedKey(l.stream), UndoKey(l.stream)}
-	args := append([]any{textOf(in.Published), textOf(w), positionOf(w)}, fields...)
+	args := append([]any{textOf(in.Published), textOf(w), positionOf(in.Published), positionOf(w)}, fields...)
 	return l.exec(ctx, "publish the watermark of", l.evalIn(in, publishWatermarkScript, keys, args...), nil)
 }

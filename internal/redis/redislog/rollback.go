@@ -20,8 +20,9 @@ import (
 
 var (
 	divergeScript     = checkedScript("deliveries", "shared", "removed", "diverge")
-	undoScript        = checkedScript("deliveries", "shared", "removed", "undo")
+	undoScript        = checkedScript("deliveries", "shared", "removed", "windows", "undo")
 	restoreKeysScript = checkedScript("restore_keys")
+	keysMissingScript = checkedScript("keys_missing")
 )
 
 // Diverge begins a new epoch in the phase [Diverged], and raises the stream's last ID and the trim
@@ -90,9 +91,8 @@ func (u *Undone) add(call any) error {
 const keysPerRestore = 500
 
 // RestoreKeys restores the idempotency keys and producer states that archived records carry. The
-// records must be in ID order. now is the time on the Redis clock, and each idempotency key lasts for
-// the rest of its window.
-func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], now time.Time, window time.Duration) error {
+// records must be in ID order. remaining returns the rest of a record's idempotency window.
+func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], remaining func(evtid.ID) time.Duration) error {
 	keys := []string{l.stream.Key()}
 	var args []any
 	flush := func() error {
@@ -108,9 +108,8 @@ func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlo
 		if !ok {
 			continue
 		}
-		age := max(0, now.Sub(r.ID.Time())) // an ID can be ahead of the clock
 		keys = append(keys, IdempotencyKey(l.stream, tag.Hash))
-		args = append(args, r.ID.Entry()+" "+tag.Digest, max(1, millis(window-age)))
+		args = append(args, r.ID.Entry()+" "+tag.Digest, millis(remaining(r.ID)))
 		if tag.Producer != "" {
 			keys = append(keys, ProducerKey(l.stream, tag.Producer))
 			args = append(args, paddedEntryID(r.ID)+" "+tag.Next, millis(producerTTL))
@@ -123,4 +122,10 @@ func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlo
 		}
 	}
 	return flush()
+}
+
+// SetKeysMissing sets [State.KeysMissing], which outlasts the epoch.
+func (l *Log) SetKeysMissing(ctx context.Context, in State, through evtid.ID) error {
+	cmd := l.evalIn(in, keysMissingScript, []string{l.stream.Key()}, positionOf(through))
+	return l.exec(ctx, "restore the idempotency keys of", cmd, nil)
 }

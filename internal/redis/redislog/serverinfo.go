@@ -69,6 +69,11 @@ type ServerInfo struct {
 	Warnings []string
 }
 
+// Evicts reports whether the server is known to evict keys when it is full.
+func (i ServerInfo) Evicts() bool {
+	return i.MaxMemory != 0 && i.MaxMemoryPolicy != "" && i.MaxMemoryPolicy != "noeviction"
+}
+
 // serverSettings are the CONFIG parameters that matter here.
 var serverSettings = []string{"appendonly", "appendfsync", "save", "maxmemory", "maxmemory-policy", "stream-node-max-bytes", "stream-node-max-entries"}
 
@@ -173,7 +178,7 @@ func warnings(i ServerInfo) []string {
 		{i.Role == "slave", "the server is a replica and rejects appends; point the URL at the primary"},
 		{i.AppendOnly == "no" && i.Save == "", "persistence is disabled, so a Redis restart loses all unarchived records; set appendonly yes"},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s can evict whole streams and their groups; set noeviction", i.MaxMemoryPolicy)},
-		{strings.HasPrefix(i.MaxMemoryPolicy, "volatile-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s can evict leases, which lets two consumers use the same name; set noeviction", i.MaxMemoryPolicy)},
+		{strings.HasPrefix(i.MaxMemoryPolicy, "volatile-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s can evict idempotency keys and leases, so a retry can be stored twice; set noeviction", i.MaxMemoryPolicy)},
 		{i.NodeBytes > 0 && i.NodeBytes < minNodeBytes, fmt.Sprintf("stream-node-max-bytes %d is too small and can crash the server; set 4096 or more", i.NodeBytes)},
 		{i.NodeEntries > 0 && i.NodeEntries < minNodeEntries, fmt.Sprintf("stream-node-max-entries %d makes streams slow and large; set 100", i.NodeEntries)},
 	} {

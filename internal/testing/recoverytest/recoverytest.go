@@ -31,3 +31,7 @@ func (s *settingsOnly) StoreSettings(_ context.Context, _ redislog.State, _, nex
 	s.stored.Store(recovery.Stored{Exists: true, Settings: next})
 	return nil
 }
+
+func (*settingsOnly) UpdateBacklogs(context.Context, redislog.State, func([]recovery.Backlog) ([]recovery.Backlog, bool)) error {
+	return nil
+}

@@ -183,10 +183,7 @@ func (k *Keeper) trySync(ctx context.Context, in redislog.State, mode syncMode) 
 	case err != nil:
 		return false, err
 	case k.newest.isAheadOf(current):
-		if err := k.cfg.Log.EndEpoch(ctx); err != nil { // recovery restores the groups
-			return false, err
-		}
-		return false, errRetrySync
+		return false, k.requestRestore(ctx)
 	case mode == restoreOnly:
 		return false, nil
 	case mode == storeUnlessOthersDo && !known.IsZero() && known != k.newest.id:
@@ -194,6 +191,14 @@ func (k *Keeper) trySync(ctx context.Context, in redislog.State, mode syncMode) 
 	}
 	stored, err := k.storeIfChanged(ctx, in, current)
 	return stored || current.Lagging, err
+}
+
+// requestRestore ends the epoch, so that recovery restores the groups, and returns errRetrySync.
+func (k *Keeper) requestRestore(ctx context.Context) error {
+	if err := k.cfg.Log.EndEpoch(ctx); err != nil {
+		return err
+	}
+	return errRetrySync
 }
 
 // acquire takes k.lock.
@@ -272,7 +277,7 @@ func (k *Keeper) storeIfChanged(ctx context.Context, in redislog.State, current 
 		return false, err
 	}
 	requested := current.Version != k.newest.id
-	if err := k.storeSnapshot(ctx, in, current, cmp.Or(k.newest.Settings, in.Settings)); err != nil {
+	if err := k.storeSnapshot(ctx, in, current, cmp.Or(k.newest.Settings, in.Settings), k.newest.Backlogs); err != nil {
 		return false, err
 	}
 	if requested {
@@ -282,7 +287,7 @@ func (k *Keeper) storeIfChanged(ctx context.Context, in redislog.State, current 
 }
 
 // storeSnapshot writes a new version to Redis, and then the snapshot to the archive.
-func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings) error {
+func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings, backlogs []recovery.Backlog) error {
 	now, err := evtid.Before(time.Now())
 	if err != nil {
 		return err
@@ -290,6 +295,7 @@ func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current r
 	first := evtid.Later(now, current.Version.Next())
 	next := k.newest.next(first, current.Groups, current.Deleted)
 	next.Settings = settings
+	next.Backlogs = backlogs
 	records, err := next.encode(first)
 	if err != nil {
 		return err

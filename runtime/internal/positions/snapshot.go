@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/eventjson"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
 )
@@ -33,6 +34,7 @@ type snapshot struct {
 	dropped bool
 
 	Settings redislog.Settings            `json:"settings,omitzero"`
+	Backlogs []recovery.Backlog           `json:"backlogs,omitempty"`
 	Groups   map[string]redislog.Position `json:"groups,omitempty"`
 	// Deleted maps each recently deleted group to the ID of the first snapshot without the group.
 	// If Redis reverts to an older state, a restore uses this map to delete the groups again.
@@ -121,8 +123,8 @@ func (s snapshot) roomForLists() (int, error) {
 
 // split returns a part whose lists of unfinished records fit into room bytes, and the snapshot without those records.
 func (s snapshot) split(room int) (part, rest snapshot) {
-	part = snapshot{Settings: s.Settings, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
-	rest = snapshot{Settings: s.Settings, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	part = snapshot{Settings: s.Settings, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	rest = snapshot{Settings: s.Settings, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
 	for group, position := range s.Groups {
 		listed := 0
 		for _, u := range position.Unfinished {

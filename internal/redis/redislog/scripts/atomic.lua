@@ -10,13 +10,14 @@
 --   - the value to store under the idempotency key, or '', and the number of records
 --   - for each record: its key, its position, the number of XADD arguments, and those arguments
 --
--- The last argument is the TTL in ms of all idempotency keys.
+-- The last argument is the window in ms of all idempotency keys. On an archived stream, the window
+-- starts only when the record is archived (see windows.lua).
 --
 -- A condition is the expected position. If the caller has searched the log for the key, as it must
 -- after a VERIFY reply, two more positions follow: how far it has searched, and the key's last record.
 --
 -- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID',
--- 'BEHIND', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
+-- 'BEHIND', 'RECOVERING', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
 -- If the caller expects another epoch, nothing is written, and the reply is only 'EPOCH epoch'.
 if has_epoch and epoch ~= ARGV[2] then return {'EPOCH ' .. epoch} end
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
@@ -36,7 +37,7 @@ local trimmed
 -- of the cache of last IDs, the newest position of each record key, and the value of each idempotency key.
 local newest, members, fields, by_key, by_once = nil, {}, {}, {}, {}
 -- undo contains the fields of this call's entry in the undo stream (see undo.lua).
-local undo = has_epoch and {'first', ''}
+local undo = has_epoch and {'first', '', 'window', window}
 
 local function later(a, b) return b and a < b and b or a end
 
@@ -87,10 +88,17 @@ end
 -- check_once returns nil if an idempotency key is new, and otherwise the reply. known is its value
 -- before this call.
 local function check_once(once, known)
+  if keys_missing then return 'RECOVERING' end
   local first = known or by_once[once]
   if not first then return nil end
   pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
   return 'DUPLICATE ' .. first
+end
+
+-- remember stores an idempotency key. It returns nil or the error.
+local function remember(once, value)
+  if undo then return pcall_redis('SET', once, value).err end
+  return pcall_redis('SET', once, value, 'PX', window).err
 end
 
 -- producer_state is the state that check_producer has last found.
@@ -126,7 +134,7 @@ local function append(records, once, known, value, key, condition, producer, ste
     written = n
   end
   if once then
-    local failure = pcall_redis('SET', once, value, 'PX', window).err
+    local failure = remember(once, value)
     if failure then return failure end
     by_once[once] = value
   end

@@ -3,7 +3,8 @@
 -- epoch hash, and is removed from KEYS.
 local MARKER = 'evtlog:epoch'
 local epoch_key = table.remove(KEYS)
-local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive')
+local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive', 'keys_missing')
+local keys_missing = stored[5]
 
 -- replication_id changes with each start and failover. It is '' if the server hides it.
 local function replication_id()

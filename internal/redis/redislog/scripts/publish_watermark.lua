@@ -1,20 +1,22 @@
--- Publishes the archive's watermark, and makes the stream ready.
+-- Publishes the archive's watermark, starts the idempotency windows of the newly archived records, and
+-- makes the stream ready.
 --
 -- KEYS: live stream, watermark, committed, undo
--- ARGV: the expected watermark and the new one ('' for none), the new one's entry ID, and any
+-- ARGV: the expected watermark and the new one ('' for none), the entry IDs of both, and any
 -- fields and values to store in the epoch hash
-local undo, id = KEYS[4], ARGV[3]
+local undo, previous_id, id = KEYS[4], ARGV[3], ARGV[4]
 local published = redis.call('GET', KEYS[2]) or ''
 if published ~= ARGV[1] then return NOT_READY end
 ignore_memory_limit()
 if ARGV[2] ~= published then
+  for _, entry in ipairs(redis.call('XRANGE', undo, '(' .. previous_id, id)) do start_windows(entry[2]) end
   redis.call('SET', KEYS[2], ARGV[2])
   redis.pcall('XADD', KEYS[3], 'MAXLEN', 1, id, 'w', '') -- rejected if it is there already
   if #redis.call('XRANGE', undo, '(' .. id, '+', 'COUNT', 1) == 0 then
     redis.call('UNLINK', undo)
   else
-    redis.call('XTRIM', undo, 'MINID', '~', id)
+    redis.call('XTRIM', undo, 'MINID', id)
   end
 end
-if phase ~= 'ready' then redis.call('HSET', epoch_key, 'phase', 'ready', unpack(ARGV, 4)) end
+if phase ~= 'ready' then redis.call('HSET', epoch_key, 'phase', 'ready', unpack(ARGV, 5)) end
 return 1

@@ -1,9 +1,9 @@
 -- Undoes the newest atomic appends above the published watermark.
 --
 -- Each call of atomic.lua has one entry in the undo stream, under the last ID that the call wrote.
--- The first field contains the call's first ID. Each further field is named after a Redis key that
--- the call set, and contains the key's previous value or ''. All such values begin with the entry
--- ID of the record that set them.
+-- The first field contains the call's first ID, and the second its idempotency window in ms. Each further
+-- field is named after a Redis key that the call set, and contains the key's previous value or ''. All
+-- such values begin with the entry ID of the record that set them.
 --
 -- KEYS: live stream, undo, key index, last IDs
 -- ARGV: the entry IDs of the published watermark and of the archive's watermark
@@ -46,7 +46,8 @@ while budget > 0 do
     break
   end
   local last, fields = entry[1], entry[2]
-  for i = #fields - 1, 3, -2 do revert_key(fields[i], fields[i + 1]) end
+  for i = #fields - 1, 5, -2 do revert_key(fields[i], fields[i + 1]) end
+  start_windows(fields) -- the remaining keys belong to archived records
   if less(archived, last) then delete_records(fields[2], last) end
   redis.call('XDEL', undo, last)
   budget = budget - #fields
