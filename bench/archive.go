@@ -36,7 +36,7 @@ func measureArchiving(n int, record func(int) []evtlog.Field) measurement {
 			return s, err
 		}
 		defer os.RemoveAll(dir)
-		store, err := archivefile.Open(dir + "/archive.db")
+		store, err := archivefile.Create(dir + "/archive.db")
 		if err != nil {
 			return s, err
 		}

@@ -248,7 +248,7 @@ func (e *env) archiveAndTrim(ctx context.Context, name string) (stop func() erro
 	if err != nil {
 		return nil, err
 	}
-	store, err := archivefile.Open(dir + "/archive.db")
+	store, err := archivefile.Create(dir + "/archive.db")
 	if err != nil {
 		return nil, err
 	}

@@ -142,7 +142,7 @@ func measureEntityWake(ctx context.Context, e *env) (sample, error) {
 	if err != nil {
 		return sample{}, err
 	}
-	store, err := archivefile.Open(e.path(name + ".db"))
+	store, err := archivefile.Create(e.path(name + ".db"))
 	if err != nil {
 		return sample{}, err
 	}

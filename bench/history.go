@@ -62,7 +62,7 @@ type longHistory struct {
 func runHistory(ctx context.Context, e *env) ([]Row, error) {
 	path := e.path("history.db")
 	defer os.Remove(path)
-	file, err := archivefile.Open(path)
+	file, err := archivefile.Create(path)
 	if err != nil {
 		return nil, err
 	}

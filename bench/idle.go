@@ -33,7 +33,7 @@ func idleCommandRate(ctx context.Context, e *env, n int) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	store, err := archivefile.Open(e.path(name + ".db"))
+	store, err := archivefile.Create(e.path(name + ".db"))
 	if err != nil {
 		return 0, err
 	}
@@ -82,7 +82,7 @@ func runManyStreams(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.close()
-	file, err := archivefile.Open(e.path("archive.db"))
+	file, err := archivefile.Create(e.path("archive.db"))
 	if err != nil {
 		return nil, err
 	}

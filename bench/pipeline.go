@@ -66,7 +66,7 @@ func measurePipeline(load pipelineLoad) measurement {
 			return sample{}, err
 		}
 		defer e.close()
-		file, err := archivefile.Open(e.path("archive.db"))
+		file, err := archivefile.Create(e.path("archive.db"))
 		if err != nil {
 			return sample{}, err
 		}
@@ -204,7 +204,7 @@ func runOverload(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.close()
-	store, err := archivefile.Open(e.path("archive.db"))
+	store, err := archivefile.Create(e.path("archive.db"))
 	if err != nil {
 		return nil, err
 	}

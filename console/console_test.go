@@ -48,7 +48,7 @@ type site struct {
 func newSite(t *testing.T, opts Options, handler evtlog.Handler) site {
 	t.Helper()
 	srv := redistest.Start(t)
-	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Create(filepath.Join(t.TempDir(), "archive.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,6 +54,7 @@ services:
     environment:
       EVTLOG_REDIS_URL: redis://redis:6379
       EVTLOG_STREAMS: "[{name: shop/orders, keep_last: 1000}]"
+      EVTLOG_ARCHIVE_CLUSTER: main
       EVTLOG_ARCHIVE_NODES: "[archive-a:7461, archive-b:7461, archive-c:7461]"
       EVTLOG_ARCHIVE_TOKEN: change-this-archive-token
       # A directory works only if all servers run on one machine. For S3, use s3://BUCKET/PREFIX,

@@ -41,8 +41,9 @@ streams:
 # The archive stores records before they are trimmed from Redis. Instead of a data directory, you can
 # use an archive file or the nodes of an archive cluster.
 # archive:
-#   file: feed.archive
+#   file: feed.archive (create it with "evtlog archive create")
 #   nodes: [archive-0:7461, archive-1:7461, archive-2:7461]
+#   cluster: main
 #   token: (prefer $EVTLOG_ARCHIVE_TOKEN, which keeps the secret out of this file)
 #   ca: ca.pem
 #   cert: client.pem

@@ -95,7 +95,7 @@ func startWithStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig
 // test.
 func openArchiveFile(t *testing.T) *archivefile.File {
 	t.Helper()
-	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Create(filepath.Join(t.TempDir(), "archive.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,9 @@ package archivefile
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"sync"
@@ -33,12 +36,30 @@ type File struct {
 	gc     sync.WaitGroup
 }
 
-// Open opens the archive file at path, creating the file if it does not exist. The caller must call
-// [File.Close].
+// Create creates an empty archive file at path, and opens it. Call Create once, when you set up a
+// deployment, and [Open] at every start. The error wraps [fs.ErrExist] if the file exists. The caller
+// must call [File.Close].
+func Create(path string) (*File, error) {
+	if _, err := os.Lstat(path); err == nil {
+		return nil, fmt.Errorf("cannot create archive file %q: %w; use that file, or choose another path", path, fs.ErrExist)
+	}
+	return openOrCreate(path)
+}
+
+// Open opens an existing archive file. It never creates a file, because a wrong path or a missing
+// mount would then look like a log without records. The caller must call [File.Close].
 //
-// The error wraps [archive.ErrLocked] if another process has the file open, and [archive.ErrCorrupt]
-// if the file is damaged or zero bytes long. Open never modifies a damaged file.
+// The error wraps [fs.ErrNotExist] if the file is missing, [archive.ErrLocked] if another process has
+// the file open, and [archive.ErrCorrupt] if the file is damaged or zero bytes long. Open never
+// modifies a damaged file.
 func Open(path string) (*File, error) {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf(`cannot open the archive file: %w; correct the path, or start a new deployment with "evtlog archive create" or archivefile.Create`, err)
+	}
+	return openOrCreate(path)
+}
+
+func openOrCreate(path string) (*File, error) {
 	store, err := filestore.Open(path)
 	if err != nil {
 		return nil, err

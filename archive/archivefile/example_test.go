@@ -19,7 +19,7 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	file, err := archivefile.Open(filepath.Join(dir, "archive.db"))
+	file, err := archivefile.Create(filepath.Join(dir, "archive.db"))
 	if err != nil {
 		log.Fatal(err)
 	}

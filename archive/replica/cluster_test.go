@@ -131,6 +131,7 @@ func newTestClient(t testing.TB, cfg client.Config, nodes ...*Node) *client.Clie
 	for _, n := range nodes {
 		cfg.Addresses = append(cfg.Addresses, n.Address())
 	}
+	cfg.Cluster = cmp.Or(cfg.Cluster, "test")
 	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)

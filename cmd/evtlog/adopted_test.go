@@ -70,6 +70,7 @@ func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
 	add("1730000000000-*", 5000) // more in one millisecond than one writer of evtlog can make
 	srv.Do("XGROUP", "CREATE", "orders", "mail:v1", "0")
 	file, path := filepath.Join(dir, "orders.db"), filepath.Join(dir, "serve.yaml")
+	emptyArchive(t, file)
 	config := fmt.Sprintf("{redis: {url: %q}, archive: {file: %q}, streams: [{name: orders, keep_last: 100}], health: {listen: %q}}", srv.URL(), file, health)
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		t.Fatal(err)

@@ -123,7 +123,7 @@ streams: [{name: shop/orders}]
 consumers:
   - {stream: shop/orders, group: mail, push: %[2]q, max_deliveries: -1}
   - {stream: shop/orders, group: paused, push: %[2]q, max_deliveries: -1}
-archive: {nodes: [%s], bucket: %q, upload_every: 1s}
+archive: {cluster: main, nodes: [%s], bucket: %q, upload_every: 1s}
 http: {listen: %q}
 health: {listen: %q}
 `, d.redis.URL(), worker.URL, strings.Join(d.addresses, ", "), d.bucket.URL, d.public, d.health))

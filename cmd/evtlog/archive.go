@@ -18,10 +18,39 @@ import (
 )
 
 func (a *app) archiveCommand() *cobra.Command {
-	return parentCommand("archive", "Run archive nodes, and verify or compact an archive",
+	return parentCommand("archive", "Run archive nodes, and create, verify or compact an archive",
 		a.archiveServeCommand(), a.archiveStatusCommand(), a.archiveRemoveCommand(), a.archiveTransferCommand(), a.archiveRecoverCommand(),
-		a.archiveVerifyCommand(), a.archiveCompactCommand(),
+		a.archiveCreateCommand(), a.archiveVerifyCommand(), a.archiveCompactCommand(),
 	)
+}
+
+func (a *app) archiveCreateCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "create FILE",
+		Short: "Create an empty archive file",
+		Long: `Create the file that a server's archive.file setting names. The server does not create
+the file itself, because a wrong path would then look like a log without records. A data
+directory and archive nodes do not need this command.`,
+		Example: "  evtlog archive create shop.db",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return argumentError(cmd, "missing argument FILE")
+			}
+			return noArgs(cmd, args[1:])
+		},
+		RunE: func(_ *cobra.Command, args []string) error {
+			file, err := archivefile.Create(args[0])
+			if err != nil {
+				return err
+			}
+			if err := file.Close(); err != nil {
+				return err
+			}
+			return a.printObject(map[string]string{"file": args[0]}, [][2]string{{"created", args[0]}})
+		},
+	}
+	a.addOutputFlag(cmd, "table")
+	return cmd
 }
 
 // fileFlags select an archive file for the offline commands "verify" and "compact": by data

@@ -227,7 +227,7 @@ func (r browserTest) connection(t *testing.T) (flags []string) {
 	p := r.open(t, "", desktop)
 	command := strings.Fields(eval[string](t, p, `document.querySelector(".self code").textContent`))
 	for i, word := range command {
-		if word == "--redis" || word == "--nodes" {
+		if word == "--redis" || word == "--nodes" || word == "--cluster" {
 			flags = append(flags, word, command[i+1])
 		}
 	}
@@ -345,7 +345,7 @@ func newOldFeed(t *testing.T, n int) oldFeed {
 			t.Fatal(err)
 		}
 	}
-	store, err := archivefile.Open(f.file)
+	store, err := archivefile.Create(f.file)
 	check(nil, err)
 	defer store.Close()
 	records, now := make([]evtlog.Record, n), time.Now()

@@ -291,6 +291,7 @@ type archiveFlags struct {
 func (f *archiveFlags) addFlags(cmd *cobra.Command, what string) {
 	cmd.Flags().StringVar(&f.path, "archive", "", "archive `file` to "+what)
 	f.cluster.addNodeFlags(cmd, nil)
+	cmd.Flag("cluster").Usage = "`name` of the archive cluster (required with --nodes)"
 	cmd.Flags().StringVar(&f.bucket, "bucket", "", "`location` of the archive's bucket: an s3:// URL or a directory")
 	cmd.Flags().DurationVar(&f.cluster.timeout, "archive-timeout", 30*time.Second, "timeout for each request to the archive nodes")
 	beforeRun(cmd, func() error { return f.check(cmd) })
@@ -365,6 +366,8 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 		return file, file.Close, nil
 	case len(f.cluster.nodes) == 0:
 		return nil, release, nil
+	case f.cluster.cluster == "":
+		return nil, release, usageError(errors.New("--nodes requires --cluster, so that a wrong address cannot select another deployment's archive; pass the --cluster of the nodes, or set EVTLOG_CLUSTER"))
 	}
 	c, err := f.cluster.open()
 	if err != nil {
@@ -384,11 +387,8 @@ func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
 	return nil
 }
 
-// openArchiveFile opens an existing archive file. Unlike archivefile.Open, it does not create one.
+// openArchiveFile opens an existing archive file.
 func openArchiveFile(path string, purpose datadir.Purpose) (*archivefile.File, error) {
-	if _, err := os.Stat(path); err != nil {
-		return nil, err
-	}
 	if purpose == datadir.Read {
 		return archivefile.OpenReadOnly(path)
 	}

@@ -107,7 +107,7 @@ func TestDeadCommands(t *testing.T) {
 func archivedDeadLetters(t *testing.T, srv *redistest.Server) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "archive.db")
-	store, err := archivefile.Open(path)
+	store, err := archivefile.Create(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestDeadCommandsReadTheArchive(t *testing.T) {
 func TestDeadRetryWaitsOncePerBatch(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Create(filepath.Join(t.TempDir(), "archive.db"))
 	noError(t, err)
 	defer store.Close()
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{

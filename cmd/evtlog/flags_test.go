@@ -42,6 +42,7 @@ func TestInvalidFlagsAreRejectedBeforeConnecting(t *testing.T) {
 		"replay --nodes h:1 --archive f" + where:                             "--archive and --nodes",
 		"doctor --nodes h:1 --archive f":                                     "--archive and --nodes",
 		"replay --nodes h:1 --archive-timeout -1s" + where:                   "--archive-timeout -1s",
+		"replay --nodes h:1" + where:                                         "requires --cluster",
 		"replay --nodes h" + where:                                           `--nodes "h"`,
 		"archive status --nodes http://h:1":                                  `--nodes "http://h:1"`,
 		"archive status --timeout 0":                                         "--timeout 0s",

@@ -438,7 +438,7 @@ func TestBackupGuideRecoversRecordsNewerThanTheBackup(t *testing.T) {
 			r.killNodes()
 			r.follow("backup", "Start empty nodes", heading)
 			r.configure(r.addresses.Replace(`redis: {url: "redis://127.0.0.1:6379"}
-archive: {nodes: ["127.0.0.1:7471", "127.0.0.1:7472", "127.0.0.1:7473"], bucket: history}`))
+archive: {cluster: shop, nodes: ["127.0.0.1:7471", "127.0.0.1:7472", "127.0.0.1:7473"], bucket: history}`))
 			r.serve(serveLine)
 			r.wantAuditToCatchUp()
 		})

@@ -53,6 +53,7 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	for n := range 1200 { // more than the archiver waits for
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", fmt.Sprint("k", n%4))
 	}
+	emptyArchive(t, file)
 	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q, bucket: %q, upload_every: 100ms, local: 1ms}", file, s3.URL))
 	store, _ := history.New(nil, history.Config{Bucket: s3.URL})
 	wait.For(t, "the upload", func() bool { streams, _ := store.Streams(t.Context()); return len(streams) > 0 })
@@ -88,6 +89,7 @@ func TestNestedDeadLettersAreErasedAndRestored(t *testing.T) {
 		redis.Do("XADD", stream.Key(), "*", "key", "bob")
 		redis.Do("XADD", stream.Key(), "*", "key", "ada")
 	}
+	emptyArchive(t, file)
 	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
 	stop()
 	o := operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", bucket}}
@@ -114,6 +116,7 @@ func TestRestoreDistrustsWatermarkOfNewArchive(t *testing.T) {
 		redis.Do("FLUSHALL")
 		os.Remove(file)
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "k")
+		emptyArchive(t, file)
 		_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
 		stop()
 	}
@@ -133,6 +136,7 @@ func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
 	}
 	right, wrong := withBucket(t.TempDir()), withBucket(t.TempDir())
 	redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
+	emptyArchive(t, file)
 	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
 	stop()
 	right.run("erase cm/feed ada --yes", true, "1 record,") // it moves the stream to the bucket
@@ -148,6 +152,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	t.Parallel()
 	redis, file, backup := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "backup")
 	o := operator{t, []string{"--redis", redis.URL(), "--archive", file}}
+	emptyArchive(t, file)
 	var ids []string
 	write := func(n int) {
 		v, fileErr := archivefile.Open(file)
@@ -207,7 +212,7 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 		redis.Do("FLUSHALL")
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "bob")
-		v, err := archivefile.Open(file)
+		v, err := archivefile.Create(file)
 		if err := errors.Join(err, v.Close()); err != nil {
 			t.Fatal(err)
 		}

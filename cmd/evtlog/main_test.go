@@ -376,7 +376,7 @@ func TestEachExitCode(t *testing.T) {
 func damagedArchive(t *testing.T) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "archive.db")
-	v, err := archivefile.Open(path)
+	v, err := archivefile.Create(path)
 	if err != nil {
 		t.Fatal(err)
 	}

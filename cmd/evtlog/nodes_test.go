@@ -101,11 +101,11 @@ func TestClusterCommands(t *testing.T) {
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
 	b := serveNode(t, []string{"archive", "serve"}, newNode(t, "b"), "--peers", a.address)
 	c := serveNode(t, []string{"archive", "serve"}, newNode(t, "c"), "--peers", a.address)
-	nodes := []string{"--nodes", strings.Join([]string{a.address, b.address, c.address}, ",")}
+	nodes := []string{"--cluster", "c", "--nodes", strings.Join([]string{a.address, b.address, c.address}, ",")}
 	with := func(words ...string) []string { return append(words, nodes...) }
 
 	awaitVoters(t, 3, "--nodes", a.address) // it finds the others
-	cluster, err := client.New(client.Config{Addresses: []string{a.address, b.address, c.address}})
+	cluster, err := client.New(client.Config{Cluster: "c", Addresses: []string{a.address, b.address, c.address}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 	backup := filepath.Join(t.TempDir(), "backup")
 	var copied []backupView
-	decode(t, &copied, "backup", "--to", backup, "--nodes", c.address) // it finds the leader
+	decode(t, &copied, "backup", "--to", backup, "--cluster", "c", "--nodes", c.address) // it finds the leader
 	if len(copied) != 1 || copied[0].Records != 60 {
 		t.Errorf("backup: %+v", copied)
 	}
@@ -196,7 +196,7 @@ func checkReadsThroughNodes(t *testing.T, nodes []string, w evtid.ID) {
 	if code, _, stderr := cli(t, "", append([]string{"replay", "--archive", "x"}, where...)...); code != exitUsage || !strings.Contains(stderr, "cannot be used together") {
 		t.Errorf("two archives: exit %d: %s", code, stderr)
 	}
-	if code, _, stderr := cli(t, "", "replay", "--redis", srv.URL(), "q/s", "--nodes", redistest.FreeAddr(t), "--archive-timeout", "300ms"); code != exitUnavailable {
+	if code, _, stderr := cli(t, "", "replay", "--redis", srv.URL(), "q/s", "--cluster", "c", "--nodes", redistest.FreeAddr(t), "--archive-timeout", "300ms"); code != exitUnavailable {
 		t.Errorf("no node at that address: exit %d: %s", code, stderr)
 	}
 }
@@ -243,7 +243,7 @@ func checkOfflineCommands(t *testing.T, a, b servedNode, file string) {
 
 	other := serveNode(t, []string{"archive", "serve"}, newNode(t, "x"), "--bootstrap")
 	var copied []restoredView
-	decode(t, &copied, "restore", "--from", file, "--nodes", other.address, "--redis", redistest.Start(t).URL(), "--yes")
+	decode(t, &copied, "restore", "--from", file, "--cluster", "c", "--nodes", other.address, "--redis", redistest.Start(t).URL(), "--yes")
 	if got := streamsOnNode(t, other.address); len(copied) != 1 || copied[0].Records != 60 || len(got) != 1 || got[0].Records != 60 {
 		t.Errorf("after the copy: %+v, %+v", copied, got)
 	}
@@ -318,7 +318,7 @@ func TestClusterUsage(t *testing.T) {
 		{exitUsage, []string{"archive", "status", "--tls-cert", "x"}},
 		{exitUsage, []string{"backup", "--nodes", "127.0.0.1:1"}},
 		{exitUsage, []string{"backup", "--to", filepath.Join(dir, "backup")}},
-		{exitUsage, []string{"restore", "--from", filepath.Join(dir, "absent"), "--nodes", "127.0.0.1:1", "--yes"}},
+		{exitUsage, []string{"restore", "--from", filepath.Join(dir, "absent"), "--cluster", "c", "--nodes", "127.0.0.1:1", "--yes"}},
 		{exitUsage, []string{"restore", "--from", dir, "--yes"}},
 		{exitUsage, []string{"archive", "remove", "--yes"}},
 	} {

@@ -115,6 +115,7 @@ func TestOutputSchema(t *testing.T) {
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
 	// A single voter leads permanently. With two, a busy machine causes elections, which doctor reports.
 	serveNode(t, []string{"archive", "serve"}, newNode(t, "b"), "--peers", a.address, "--non-voter")
+	t.Setenv("EVTLOG_CLUSTER", "c")
 	t.Setenv("EVTLOG_NODES", a.address)
 	wait.For(t, "the second node", func() bool {
 		var nodes []statusView
@@ -133,6 +134,7 @@ func TestOutputSchema(t *testing.T) {
 	var done []string
 	for _, c := range []struct{ command, args string }{
 		{"version", ""},
+		{"archive create", backup + ".db"},
 		{"backup", "--server " + served.url + " --to " + backup + "-of-a-server"},
 		{"demo", "--headless --duration 1s"},
 		{"doctor", ""},
@@ -242,7 +244,7 @@ func leafCommands(cmd *cobra.Command) (all []string) {
 // records, and dead letters.
 func fillStream(t *testing.T, redis *redistest.Server, node string) {
 	t.Helper()
-	store, err := client.New(client.Config{Addresses: []string{node}})
+	store, err := client.New(client.Config{Cluster: "c", Addresses: []string{node}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -163,6 +163,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"restore", "--yes", alone, rejected},
 		{"archive compact", "--yes", alone, rejected},
 		{"archive verify", "", alone, rejected},
+		{"archive create", filepath.Join(t.TempDir(), "new.db"), "created", standsAlone},
 		{"archive serve", "", forNodes, rejected},
 		{"archive status", "", forNodes, rejected},
 		{"archive transfer", "", forNodes, rejected},
@@ -434,7 +435,7 @@ func startServer(t *testing.T, redis *redistest.Server, archive server.Archive) 
 func TestCommandsThroughAServerWithNodes(t *testing.T) {
 	t.Setenv("EVTLOG_TOKEN", adminToken)
 	node := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
-	t.Setenv("EVTLOG_SERVER", startServer(t, redistest.Start(t, "--appendonly", "yes"), server.Archive{Nodes: []string{node.address}, Bucket: t.TempDir()}))
+	t.Setenv("EVTLOG_SERVER", startServer(t, redistest.Start(t, "--appendonly", "yes"), server.Archive{Cluster: "c", Nodes: []string{node.address}, Bucket: t.TempDir()}))
 	wantExit(t, exitOK, "", "1\n2\n", "append", "shop/orders", "--key", "ada")
 	wantExit(t, exitUsage, "Omit --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
 	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")

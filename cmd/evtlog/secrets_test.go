@@ -26,8 +26,8 @@ func TestServeCheckPrintsNoCredentials(t *testing.T) {
 		`archive: {file: DIR/a.db, bucket: "s3://id:12/hunter2@events/p"}`,
 		`archive: {file: DIR/a.db, bucket: "s3://events/p#hunter2"}`,
 		`archive: {file: DIR/a.db, bucket: "s3://events/p?endpoint=https://host?token=hunter2"}`,
-		`archive: {nodes: ["https://id:hunter2@host:7461"]}`,
-		`archive: {nodes: ["https://hunter2@host"]}`,
+		`archive: {cluster: c, nodes: ["https://id:hunter2@host:7461"]}`,
+		`archive: {cluster: c, nodes: ["https://hunter2@host"]}`,
 		`http: {origins: ["https://id:hunter2@host"]}`,
 	} {
 		dir := t.TempDir()

@@ -285,6 +285,7 @@ func TestServeArchivesAQuietStreamAndTheRestAtItsStop(t *testing.T) {
 			t.Errorf("replay %v: %d of %d records, exit code %d: %s", args, got, want, code, problems)
 		}
 	}
+	emptyArchive(t, file)
 	_, stop := serveFeed(t, srv.URL(), fmt.Sprintf("archive: {file: %q}", file))
 	last := add(50)
 	wait.For(t, "the watermark", func() bool { return strings.Contains(srv.Do("GET", "emq:{cm}:stream:feed:archived"), last) })

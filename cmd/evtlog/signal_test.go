@@ -178,7 +178,9 @@ func TestFailedShutdownIsNotReportedAsInterrupt(t *testing.T) {
 	srv := redistest.Start(t)
 	t.Setenv("EVTLOG_STREAMS", "[{name: q/s}]")
 	t.Setenv("EVTLOG_HEALTH_LISTEN", "off")
-	t.Setenv("EVTLOG_ARCHIVE_FILE", filepath.Join(t.TempDir(), "a.db"))
+	file := filepath.Join(t.TempDir(), "a.db")
+	emptyArchive(t, file)
+	t.Setenv("EVTLOG_ARCHIVE_FILE", file)
 	cmd, _, out := startCommand(t, t.Output(), "serve", "--redis", srv.URL(), "--listen", "127.0.0.1:0")
 	if _, err := out.ReadString('\n'); err != nil {
 		t.Fatal(err)

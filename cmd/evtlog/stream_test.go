@@ -25,7 +25,7 @@ func TestStreamTrim(t *testing.T) {
 	}
 	srv.Do("XGROUP", "CREATE", evtlog.StreamName("q/plain").Key(), "theirs", "0")
 	path := filepath.Join(t.TempDir(), "archive")
-	file, err := archivefile.Open(path)
+	file, err := archivefile.Create(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ data:
         keep_last: 100000
     archive:
       nodes: [evtlog-archive-0.evtlog-archive:7461, evtlog-archive-1.evtlog-archive:7461, evtlog-archive-2.evtlog-archive:7461]
+      cluster: main
       ca: /tls/ca.crt
       cert: /tls/tls.crt
       key: /tls/tls.key

@@ -42,7 +42,7 @@ func main() {
 	flag.StringVar(&o.addr, "addr", "127.0.0.1:8080", "HTTP listen `address`")
 	flag.StringVar(&o.dir, "data", filepath.Join(cache, "evtlog", "codemojex"), "data `directory`, used unless -redis and -nodes are set")
 	flag.StringVar(&o.redis, "redis", "", "`URL` of a Redis server shared by several game servers (requires -nodes)")
-	flag.StringVar(&o.nodes, "nodes", "", "comma-separated `addresses` of the archive nodes (requires -redis)")
+	flag.StringVar(&o.nodes, "nodes", "", "comma-separated `addresses` of the nodes of the archive cluster \"game\" (requires -redis)")
 	flag.StringVar(&o.bots, "bots", "mira,jonas", "comma-separated `names` of the computer players")
 	flag.DurationVar(&o.length, "round", 2*time.Minute, "duration of new rounds")
 	flag.Parse()
@@ -66,7 +66,7 @@ func run(ctx context.Context, o options) error {
 		}
 		return play(ctx, rt, o)
 	}
-	nodes, err := client.New(client.Config{Addresses: splitList(o.nodes)})
+	nodes, err := client.New(client.Config{Cluster: "game", Addresses: splitList(o.nodes)})
 	if err != nil {
 		return err
 	}

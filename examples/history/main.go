@@ -72,7 +72,7 @@ func run(ctx context.Context) error {
 	}
 	fmt.Println("deleted the data directory, keeping only a copy of the Parquet files in", bucket)
 
-	empty, err := archivefile.Open(filepath.Join(temporary, "restored.db"))
+	empty, err := archivefile.Create(filepath.Join(temporary, "restored.db"))
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,7 @@ func threeNodes(t *testing.T, bucket string) *history.Archive {
 		t.Cleanup(func() { nodes[i].Stop(context.Background()) })
 	}
 	wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })
-	cluster := must(client.New(client.Config{Addresses: peers}))
+	cluster := must(client.New(client.Config{Cluster: "test", Addresses: peers}))
 	t.Cleanup(func() { cluster.Close() })
 	return must(history.New(cluster, history.Config{Bucket: bucket, Local: time.Nanosecond}))
 }

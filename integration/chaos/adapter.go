@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"iter"
 	"log/slog"
 	"net"
@@ -94,6 +95,9 @@ func openArchive(where string) (archive.Archive, io.Closer, error) {
 	filestore.SetGCAge(gcAge)
 	if path, isFile := strings.CutPrefix(where, "file:"); isFile {
 		s, err := archivefile.Open(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			s, err = archivefile.Create(path)
+		}
 		for try := 1; try < 10 && errors.Is(err, archive.ErrLocked); try++ { // a killed process may still have it
 			s, err = archivefile.Open(path)
 		}

@@ -176,6 +176,7 @@ func TestRealEventsRoundTripUnchanged(t *testing.T) {
 		wantEvents(t, stream, p.run("replay "+stream, ""), events[:300])
 	}
 
+	p.run("archive create shop.db", "")
 	url, stop := p.serve()
 	for _, event := range events {
 		if event[0] == '[' {

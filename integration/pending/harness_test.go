@@ -48,7 +48,7 @@ type testEnv struct {
 
 func newTestEnv(t *testing.T, keep evtlog.Keep) *testEnv {
 	t.Parallel()
-	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
+	file, err := archivefile.Create(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	store, err := history.New(file, history.Config{Bucket: t.TempDir()})

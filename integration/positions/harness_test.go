@@ -50,7 +50,7 @@ func newTestEnv(t *testing.T) *testEnv {
 }
 
 func openFile(t *testing.T) *archivefile.File {
-	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
+	file, err := archivefile.Create(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	return file

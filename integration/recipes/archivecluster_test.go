@@ -21,6 +21,7 @@ func connectToNodes(addresses []string) (*client.Client, error) {
 	}
 	return client.New(client.Config{
 		Addresses: addresses,
+		Cluster:   "shop",
 		TLS:       secure,
 		Token:     os.Getenv("EVTLOG_ARCHIVE_TOKEN"),
 	})

@@ -40,7 +40,7 @@ func runOnDirectory(ctx context.Context, dir, redisURL string) error {
 }
 
 func runOnCluster(ctx context.Context, redisURL string, addresses []string, bucket string) error {
-	nodes, err := client.New(client.Config{Addresses: addresses})
+	nodes, err := client.New(client.Config{Cluster: "shop", Addresses: addresses})
 	if err != nil {
 		return err
 	}

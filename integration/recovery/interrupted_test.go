@@ -3,7 +3,9 @@ package recovery
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log"
 	"os"
 	"os/exec"
@@ -71,6 +73,9 @@ func recoverAndDie(url, path, lastScript string) error {
 func openFile(t *testing.T, path string) *archivefile.File {
 	t.Helper()
 	file, err := archivefile.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		file, err = archivefile.Create(path)
+	}
 	check(t, err)
 	t.Cleanup(func() { file.Close() })
 	return file

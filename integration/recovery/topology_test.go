@@ -79,7 +79,7 @@ func startNodes(t *testing.T) archive.Archive {
 		t.Cleanup(func() { node.Stop(context.Background()) })
 		addresses = append(addresses, node.Address())
 	}
-	nodes, err := client.New(client.Config{Addresses: addresses})
+	nodes, err := client.New(client.Config{Cluster: "bank", Addresses: addresses})
 	check(t, err)
 	t.Cleanup(func() { nodes.Close() })
 	return nodes

@@ -10,13 +10,18 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
-// Config configures a [Client]. Only Addresses is required.
+// AnyCluster is a [Config.Cluster] that accepts the first cluster that replies, and rejects all others
+// from then on. It is meant for tools that inspect nodes. Do not give such a client to a runtime.
+const AnyCluster = "*"
+
+// Config configures a [Client]. Addresses and Cluster are required.
 type Config struct {
 	// Addresses are the nodes, as "host:port". Hosts may be DNS names. Give all of
 	// them, so that the client works while some are down.
 	Addresses []string
-	// Cluster is the name or ID of the cluster that the nodes must belong to. If it is empty, the
-	// client accepts the first cluster that replies, and rejects all others from then on.
+	// Cluster is the name or ID of the cluster that the nodes must belong to. It keeps a wrong
+	// address from connecting your streams to another deployment's archive, so give each deployment's
+	// cluster its own name.
 	Cluster string
 	// Token is the cluster's bearer token, which is needed to append, or its admin token, which
 	// also allows Remove and Transfer. Leave it empty if the cluster uses no tokens.
@@ -53,6 +58,9 @@ func (c Config) validate() error {
 		if err := replicaapi.CheckHostPort(a); err != nil {
 			return fmt.Errorf("invalid Addresses[%d]: %w", i, err)
 		}
+	}
+	if c.Cluster == "" {
+		return fmt.Errorf("%w: Cluster is empty; set it to the cluster name with which the nodes were started", replicaapi.ErrBadRequest)
 	}
 	if c.CallTimeout < 0 || c.Timeout < c.CallTimeout {
 		return fmt.Errorf("%w: Timeout (%s) must be at least CallTimeout (%s), and neither may be negative", replicaapi.ErrBadRequest, c.Timeout, c.CallTimeout)

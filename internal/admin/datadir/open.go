@@ -206,6 +206,8 @@ func (d *Directory) openFile(path string) error {
 	open := archivefile.Open
 	if d.opts.Purpose.readOnly() {
 		open = archivefile.OpenReadOnly
+	} else if isAbsent(path) {
+		open = archivefile.Create
 	}
 	file, err := open(path)
 	if errors.Is(err, archive.ErrLocked) {

@@ -172,7 +172,7 @@ func (d *Directory) openScratchArchive() error {
 	if isAbsent(string(d.dir)) {
 		d.dir = Dir(d.scratch)
 	}
-	d.file, err = archivefile.Open(path)
+	d.file, err = archivefile.Create(path)
 	return err
 }
 

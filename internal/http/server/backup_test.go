@@ -162,7 +162,7 @@ func receives(body io.Reader, text string) bool {
 func withHistory(t *testing.T, bucket string) (path string) {
 	t.Helper()
 	ctx, path := t.Context(), filepath.Join(t.TempDir(), "archive.db")
-	file, err := archivefile.Open(path)
+	file, err := archivefile.Create(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -271,11 +271,11 @@ func TestABackupArchivesAStreamWhileAnotherOneIsStuck(t *testing.T) {
 func TestABackupNamesAStreamThatCannotBeArchived(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "shop/*"}}}
-	cfg.Archive.File = filepath.Join(t.TempDir(), "lost.db")
+	cfg.Archive.File = newArchiveFile(t)
 	s := start(t, cfg)
 	wantStatus(t, s, "POST", "/shop/stuck", 204)
 	stop(t, s)
-	cfg.Archive.File = filepath.Join(t.TempDir(), "new.db")
+	cfg.Archive.File = newArchiveFile(t)
 	s = start(t, cfg)
 	wantStatus(t, s, "POST", "/shop/healthy", 204)
 

@@ -291,7 +291,7 @@ func TestAReaderCreatesNoKeysForAStreamThatDoesNotExist(t *testing.T) {
 	t.Parallel()
 	ctx, redis := wait.Context(t), redistest.Start(t)
 	cfg := Config{Redis: Redis{URL: redis.URL()}, Streams: []Stream{{Name: "shop/*"}}}
-	cfg.Archive.File = filepath.Join(t.TempDir(), "archive.db")
+	cfg.Archive.File = newArchiveFile(t)
 	s := start(t, cfg)
 	for _, name := range []evtlog.StreamName{"shop/invented", "shop/invented.dead"} {
 		if _, err := runOnPort(ctx, s, operation.DescribeStream{Stream: name}); exitcode.Of(err) != exitcode.NotFound {

@@ -80,10 +80,12 @@ func (s Stream) retention() evtlog.Keep {
 // Archive configures durable storage for records. At most one of File and Nodes may be set. If
 // neither is set, records that are trimmed from Redis are lost.
 type Archive struct {
-	// File is the path of a local archive. Only one process can use it.
+	// File is the path of an existing archive file. Only one process can use it.
 	File string `yaml:"file"`
 	// Nodes are the addresses of an archive cluster.
 	Nodes []string `yaml:"nodes"`
+	// Cluster is the name of the cluster that Nodes must belong to. It is required with Nodes.
+	Cluster string `yaml:"cluster"`
 	// Token authenticates this server to the nodes, and must allow appending.
 	Token string `yaml:"token"`
 	// CA, Cert and Key are files for TLS to the nodes.
@@ -222,6 +224,10 @@ func (c Config) checkArchive() error {
 		return configError("data", string(c.Data), "a data directory contains its own archive", "set only one of data, archive.file and archive.nodes")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
 		return configError("archive", c.Archive.File, "archive.file and archive.nodes cannot both be set", "remove one of them")
+	case len(c.Archive.Nodes) > 0 && c.Archive.Cluster == "":
+		return configError("archive.cluster", "", "required when archive.nodes is set", "set it to the --cluster of the nodes")
+	case len(c.Archive.Nodes) == 0 && c.Archive.Cluster != "":
+		return configError("archive.nodes", "", "required when archive.cluster is set", "list the archive nodes")
 	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
 		return configError("archive.nodes", "", "required when archive.ca, archive.cert or archive.key is set", "list the archive nodes, or remove the TLS settings")
 	case c.Archive.Bucket != "" && !c.Archive.configured():

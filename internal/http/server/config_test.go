@@ -38,14 +38,14 @@ func TestEnvironmentOverridesFile(t *testing.T) {
 	path := writeTempFile(t, "http: {listen: 127.0.0.1:1, max_live: 5}\nstreams: [{name: a/b}]\nstop_timeout: 3s")
 	c, err := Load(path, environment(
 		"EVTLOG_HTTP_LISTEN", "127.0.0.1:2", "EVTLOG_STREAMS", "[{name: shop/orders, keep_for: 1d}]",
-		"EVTLOG_HTTP_CONSOLE", "true", "EVTLOG_STOP_TIMEOUT", "", "EVTLOG_ARCHIVE_NODES", "[a:1, b:1]",
+		"EVTLOG_HTTP_CONSOLE", "true", "EVTLOG_STOP_TIMEOUT", "", "EVTLOG_ARCHIVE_CLUSTER", "c", "EVTLOG_ARCHIVE_NODES", "[a:1, b:1]",
 	))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := Config{
 		Redis: Redis{URL: "redis://127.0.0.1:6379"}, Streams: []Stream{{Name: "shop/orders", KeepFor: timearg.Duration(24 * time.Hour)}},
-		Archive: Archive{Nodes: []string{"a:1", "b:1"}}, HTTP: HTTP{Listen: "127.0.0.1:2", MaxLive: 5, Console: new(true)},
+		Archive: Archive{Cluster: "c", Nodes: []string{"a:1", "b:1"}}, HTTP: HTTP{Listen: "127.0.0.1:2", MaxLive: 5, Console: new(true)},
 		Health: Health{Listen: "127.0.0.1:4438"}, StopTimeout: timearg.Duration(3 * time.Second),
 	}
 	if !reflect.DeepEqual(c, want) {
@@ -79,9 +79,10 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 		"streams: [{name: a/b}]\nhttp: {listen: '127.0.0.1:99999'}":                  "http.listen",
 		"streams: [{name: a/b}]\nhealth: {listen: nowhere}":                          "health.listen",
 		"streams: [{name: a/b}]\nhealth: {listen: '127.0.0.1:4437'}":                 "must differ from http.listen",
+		"streams: [{name: a/b}]\narchive: {nodes: [a:1]}":                            "archive.cluster",
 		"streams: [{name: a/b}]\nstop_timeout: -1s":                                  "stop_timeout",
 		"streams: [{name: a/b}]\narchive: {file: /no/such/file}":                     "archive.file",
-		"streams: [{name: a/b}]\narchive: {nodes: [a:1], ca: /no/ca}":                "/no/ca",
+		"streams: [{name: a/b}]\narchive: {cluster: c, nodes: [a:1], ca: /no/ca}":    "/no/ca",
 		"streams: [{name: a/b}]\nhttp: {tokens: ../../../deploy/tokens.example.txt}": "example token",
 		"streams: [{name: console/b}]\nhttp: {console: true}":                        "http.console",
 		"streams: [{name: a/b}]\nhttp: {listen: 'localhost:1', tokens: /no}":         "tokens",
@@ -185,7 +186,7 @@ func TestErrorsOfTheConfigurationShowNoSecret(t *testing.T) {
 	check("http: {cert: "+cert+"}", "path", "EVTLOG_HTTP_KEY", pem)
 	check("http: {key: k}", "path", "EVTLOG_HTTP_CERT", pem)
 	check("", "path", "EVTLOG_HTTP_CERT", pem)
-	check("archive: {nodes: [a:1], ca: "+cert+", cert: "+cert+"}", "path", "EVTLOG_ARCHIVE_KEY", pem)
+	check("archive: {cluster: c, nodes: [a:1], ca: "+cert+", cert: "+cert+"}", "path", "EVTLOG_ARCHIVE_KEY", pem)
 }
 
 func TestTokensThatWouldGrantOtherRightsAreRejected(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -63,7 +62,7 @@ func TestCheckRejectsDelayLongerThanRecordLifetime(t *testing.T) {
 		c.stream.Name = "q/s"
 		cfg.Streams = []Stream{c.stream}
 		if c.archived {
-			cfg.Archive.File = filepath.Join(t.TempDir(), "archive")
+			cfg.Archive.File = newArchiveFile(t)
 		}
 		_, err := cfg.Check()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

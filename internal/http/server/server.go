@@ -246,7 +246,7 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("archive: %w", err)
 		}
-		nodes, err := client.New(client.Config{Addresses: a.Nodes, Token: a.Token, TLS: tlsConfig})
+		nodes, err := client.New(client.Config{Addresses: a.Nodes, Cluster: a.Cluster, Token: a.Token, TLS: tlsConfig})
 		if err != nil {
 			return nil, nil, fmt.Errorf("archive.nodes: %w", err)
 		}
@@ -281,8 +281,8 @@ func (a Archive) check() error {
 		return err
 	}
 	if a.File != "" {
-		if _, err := os.Stat(filepath.Dir(a.File)); err != nil {
-			return fmt.Errorf("archive.file: %w; create the directory", err)
+		if _, err := os.Stat(a.File); err != nil {
+			return fmt.Errorf(`archive.file: %w; correct the path, or start a new deployment with "evtlog archive create"`, err)
 		}
 		return nil
 	}

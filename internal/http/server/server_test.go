@@ -74,7 +74,7 @@ func TestServerAuthorizesReloadsAndStopsCleanly(t *testing.T) {
 	tokens := writeTempFile(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\nthe-operators-token admin\n")
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}, {Name: "cm/other"}},
-		Archive: Archive{File: filepath.Join(dir, "archive")},
+		Archive: Archive{File: newArchiveFile(t)},
 		HTTP:    HTTP{Listen: "127.0.0.1:0", Cert: cert, Key: key, Tokens: tokens, Console: new(true)},
 		Health:  Health{Listen: "127.0.0.1:0"}, StopTimeout: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.DiscardHandler))
@@ -256,7 +256,7 @@ func TestTheDashboardNamesMetricsOfTheServer(t *testing.T) {
 func TestReadOnlyStreamServesLaggingGroups(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
-	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b", KeepLast: 1}}, Archive: Archive{File: filepath.Join(t.TempDir(), "a")}}
+	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b", KeepLast: 1}}, Archive: Archive{File: newArchiveFile(t)}}
 	s := start(t, cfg)
 	_, err := s.rt.Stream("a/b").AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 300)...)
 	if err := errors.Join(err, s.rt.Stream("a/b").ArchiveAndTrim(ctx), s.Stop(ctx)); err != nil {

@@ -125,7 +125,7 @@ func (d *deployment) startNode(ctx context.Context, name string) error {
 
 // awaitVoters waits until all nodes have joined the cluster.
 func (d *deployment) awaitVoters(ctx context.Context) error {
-	cluster, err := client.New(client.Config{Addresses: d.job.Nodes})
+	cluster, err := client.New(client.Config{Cluster: "chaos", Addresses: d.job.Nodes})
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (d *deployment) command(ctx context.Context, args ...string) error {
 	defer cancel()
 	storage := []string{"--data", d.job.Dir}
 	if d.cfg.hasNodes() {
-		storage = []string{"--redis", d.job.Redis, "--nodes", strings.Join(d.job.Nodes, ","), "--bucket", d.job.Bucket}
+		storage = []string{"--redis", d.job.Redis, "--nodes", strings.Join(d.job.Nodes, ","), "--cluster", "chaos", "--bucket", d.job.Bucket}
 	}
 	cmd := exec.CommandContext(ctx, d.cfg.Command, slices.Concat(args, storage)...)
 	cmd.Env = append(os.Environ(), d.cfg.Env...)

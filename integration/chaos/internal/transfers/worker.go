@@ -103,7 +103,7 @@ func (w *worker) startRuntime(ctx context.Context) (_ *runtime.Runtime, err erro
 	if w.Dir != "" {
 		return embedded.Start(ctx, w.Dir, runtime.Config{})
 	}
-	w.nodes.Archive, err = client.New(client.Config{Addresses: w.Nodes})
+	w.nodes.Archive, err = client.New(client.Config{Cluster: "chaos", Addresses: w.Nodes})
 	if err != nil {
 		return nil, err
 	}
