@@ -3,6 +3,7 @@ package segment
 import (
 	"fmt"
 	"net/url"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -29,23 +30,39 @@ func Folder(stream evtlog.StreamName) string {
 	return noQueue + escape(name) + "/"
 }
 
-// escape makes s safe for URLs, SQL glob patterns and case-insensitive file systems, by replacing
+// deviceName matches the names that Windows reserves for devices, with or without an extension.
+var deviceName = regexp.MustCompile(`^(con|prn|aux|nul|com[0-9]|lpt[0-9])(\.|$)`)
+
+// escape makes s safe for URLs, SQL glob patterns and the file systems of all platforms, by replacing
 // each unsafe byte with ~ and two hex digits. It splits a long result into nested folders.
 func escape(s string) string {
 	var out []byte
 	start := 0 // offset of the current folder name in out
-	for _, c := range []byte(s) {
+	for i, c := range []byte(s) {
 		if len(out)-start >= maxFolderBytes {
 			out = append(out, continuationMark...)
 			start = len(out)
 		}
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || len(out) > start && (c == '.' || c == '_' || c == '-') {
+		if beginsSafely(s[i:], len(out) == start) {
 			out = append(out, c)
 		} else {
 			out = fmt.Appendf(out, "~%02x", c)
 		}
 	}
 	return string(out)
+}
+
+// beginsSafely reports whether the first byte of rest, the remainder of a name, needs no escaping.
+func beginsSafely(rest string, startsFolder bool) bool {
+	c := rest[0]
+	alphanumeric := 'a' <= c && c <= 'z' || '0' <= c && c <= '9'
+	switch {
+	case startsFolder:
+		return alphanumeric && !deviceName.MatchString(rest)
+	case rest == ".": // Windows drops a final dot
+		return false
+	}
+	return alphanumeric || c == '.' || c == '_' || c == '-'
 }
 
 // Name returns the object name of the segment that starts after the ID prev. The ID's bits are

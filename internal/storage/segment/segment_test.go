@@ -165,13 +165,19 @@ func TestNamesAreEscapedAndRoundTrip(t *testing.T) {
 		"cm/feed.dead": "cm/feed.dead/",
 		"cm/Feed":      "cm/~46eed/",
 		"cm/feed/x":    "cm~2ffeed/x/",
-		"../..":        "~2e./~2e./",
+		"../..":        "~2e~2e/~2e~2e/",
+		"q./acme.":     "q~2e/acme~2e/",
+		"nul/aux.dead": "~6eul/~61ux.dead/",
+		"com1/lpt9":    "~63om1/~6cpt9/",
+		"prn/con.":     "~70rn/~63on~2e/",
+		"com10/config": "com10/config/",
 		"orders:v1":    "-/orders~3av1/",
 		"-/orders":     "~2d/orders/",
 		"{a}*~%\xff":   "-/~7ba~7d~2a~7e~25~ff/",
 
-		evtlog.StreamName(strings.Repeat("я", 50) + "/s"):        strings.Repeat("~d1~8f", 40) + "~/" + strings.Repeat("~d1~8f", 10) + "/s/",
-		evtlog.StreamName("q/" + strings.Repeat("A", 80) + ".."): "q/" + strings.Repeat("~41", 80) + "~/~2e./",
+		evtlog.StreamName(strings.Repeat("я", 50) + "/s"):          strings.Repeat("~d1~8f", 40) + "~/" + strings.Repeat("~d1~8f", 10) + "/s/",
+		evtlog.StreamName("q/" + strings.Repeat("a", 240) + "con"): "q/" + strings.Repeat("a", 240) + "~/~63on/",
+		evtlog.StreamName("q/" + strings.Repeat("A", 80) + ".."):   "q/" + strings.Repeat("~41", 80) + "~/~2e~2e/",
 	} {
 		got, prev, ok := ParseName(Name(stream, archivetest.ID(7)))
 		if Folder(stream) != folder || got != stream || prev != archivetest.ID(7) || !ok {
