@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
@@ -57,7 +58,7 @@ func (u *stagingDir) rename(dir string) error {
 	if err := u.removeLock(); err != nil {
 		return fmt.Errorf("cannot finish the backup, possibly because another backup removed its temporary directory: %w; run the backup again", err)
 	}
-	return filestore.Rename(u.path, dir)
+	return busyfile.Retry(func() error { return filestore.Rename(u.path, dir) })
 }
 
 // discard removes the directory, unless it was renamed.

@@ -28,6 +28,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 )
@@ -148,7 +149,7 @@ func (d Dir) writeSettings(s settings) error {
 	if err := errors.Join(part.Sync(), part.Close()); err != nil {
 		return err
 	}
-	return filestore.Rename(part.Name(), d.Settings())
+	return busyfile.Retry(func() error { return filestore.Rename(part.Name(), d.Settings()) })
 }
 
 // chooseRedis returns the value for settings.Redis and the URL to connect to, which is empty for

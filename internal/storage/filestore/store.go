@@ -22,6 +22,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
 // Store is an open archive file. It implements [archive.Archive] and is safe for concurrent use.
@@ -209,7 +210,7 @@ func renameIfAbsent(from, to string) error {
 	}
 	_, err := os.Lstat(to)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = os.Rename(from, to)
+		err = busyfile.Retry(func() error { return os.Rename(from, to) })
 	}
 	if err := errors.Join(err, lock.Close()); err != nil {
 		return err

@@ -11,14 +11,22 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gofrs/flock"
+
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
 // dirStore implements Store with one file per object below a root directory. Writers serialise
 // through a lock file, and replace an object by renaming a temporary file.
-type dirStore string
+type dirStore struct {
+	root string
+	// reading is read-locked while an object's file is open. Windows cannot replace or remove an open
+	// file, so overlapping reads could otherwise exclude a writer indefinitely.
+	reading sync.RWMutex
+}
 
 // etagBytes is the number of trailing bytes that are hashed to compute a file's ETag. The tail is
 // sufficient, because every version of a segment has a different footer.
@@ -29,15 +37,19 @@ func openDir(root string) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return dirStore(root), os.MkdirAll(root, 0o750)
+	return &dirStore{root: root}, os.MkdirAll(root, 0o750)
 }
 
-func (d dirStore) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
+func (d *dirStore) path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
 
 // open opens an object's file and computes its version. For a missing object it returns a nil file
 // and an empty ETag.
-func (d dirStore) open(name string) (*os.File, Object, error) {
-	f, err := os.Open(d.path(name))
+func (d *dirStore) open(name string) (*os.File, Object, error) {
+	var f *os.File
+	err := busyfile.Retry(func() (err error) { // another process may be replacing the file
+		f, err = os.Open(d.path(name))
+		return err
+	})
 	if err != nil {
 		return nil, Object{}, d.ignoreMissing(err)
 	}
@@ -50,22 +62,24 @@ func (d dirStore) open(name string) (*os.File, Object, error) {
 	return f, Object{Name: name, Size: info.Size(), ETag: fmt.Sprintf("%d-%x", info.Size(), sha256.Sum256(tail))}, err
 }
 
-func (d dirStore) stat(name string) (Object, error) {
+func (d *dirStore) stat(name string) (Object, error) {
+	d.reading.RLock()
+	defer d.reading.RUnlock()
 	f, o, err := d.open(name)
 	_ = f.Close()
 	return o, err
 }
 
 // ignoreMissing suppresses fs.ErrNotExist, unless the store's root directory itself is missing.
-func (d dirStore) ignoreMissing(err error) error {
+func (d *dirStore) ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
-		_, err = os.Stat(string(d))
+		_, err = os.Stat(d.root)
 	}
 	return err
 }
 
-func (d dirStore) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
-	err = fs.WalkDir(os.DirFS(string(d)), path.Clean(folder), func(name string, e fs.DirEntry, err error) error {
+func (d *dirStore) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+	err = fs.WalkDir(os.DirFS(d.root), path.Clean(folder), func(name string, e fs.DirEntry, err error) error {
 		switch {
 		case len(list) == limit:
 			return fs.SkipAll
@@ -85,7 +99,9 @@ func (d dirStore) List(ctx context.Context, folder, after string, limit int) (li
 	return list, err
 }
 
-func (d dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
+func (d *dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
+	d.reading.RLock()
+	defer d.reading.RUnlock()
 	f, found, err := d.open(o.Name)
 	if f != nil {
 		defer f.Close()
@@ -101,7 +117,7 @@ func (d dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, err
 	return data, err
 }
 
-func (d dirStore) Put(ctx context.Context, o Object, data []byte) error {
+func (d *dirStore) Put(ctx context.Context, o Object, data []byte) error {
 	return d.change(ctx, o.Name, func() error {
 		found, err := d.stat(o.Name)
 		if err != nil {
@@ -120,16 +136,27 @@ func (d dirStore) Put(ctx context.Context, o Object, data []byte) error {
 		if err := errors.Join(err, part.Sync(), part.Close(), os.MkdirAll(d.path(path.Dir(o.Name)), 0o750)); err != nil {
 			return err
 		}
-		return os.Rename(part.Name(), d.path(o.Name))
+		return d.withoutReaders(func() error { return os.Rename(part.Name(), d.path(o.Name)) })
 	})
 }
 
-func (d dirStore) Delete(ctx context.Context, name string) error {
-	return d.ignoreMissing(d.change(ctx, name, func() error { return os.Remove(d.path(name)) }))
+func (d *dirStore) Delete(ctx context.Context, name string) error {
+	return d.ignoreMissing(d.change(ctx, name, func() error {
+		return d.withoutReaders(func() error { return os.Remove(d.path(name)) })
+	}))
+}
+
+// withoutReaders runs f between this store's reads, and retries it while another program has the file open.
+func (d *dirStore) withoutReaders(f func() error) error {
+	return busyfile.Retry(func() error {
+		d.reading.Lock()
+		defer d.reading.Unlock()
+		return f()
+	})
 }
 
 // change runs f while holding the lock file, and then syncs the parent directories of name.
-func (d dirStore) change(ctx context.Context, name string, f func() error) error {
+func (d *dirStore) change(ctx context.Context, name string, f func() error) error {
 	lock := flock.New(d.path(".lock"))
 	if _, err := lock.TryLockContext(ctx, 5*time.Millisecond); err != nil {
 		return err

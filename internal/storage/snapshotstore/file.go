@@ -15,6 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
 // A file consists of the magic, the ID of the oldest record, a checksum, the snapshot, and a second checksum.
@@ -124,7 +125,7 @@ func replaceFile(path string, content []byte) error {
 }
 
 func removeFolder(folder string) error {
-	if err := os.RemoveAll(folder); err != nil {
+	if err := busyfile.Retry(func() error { return os.RemoveAll(folder) }); err != nil {
 		return ignoreAbsent(err)
 	}
 	return ignoreAbsent(syncFolder(filepath.Dir(folder)))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
 // MaxBytes is the size limit of a snapshot.
@@ -213,7 +214,7 @@ func (s *Store) removeIfMatching(path string, matches matcher) error {
 	if err == nil && !matches(path, first) {
 		return nil
 	}
-	return os.RemoveAll(path)
+	return busyfile.Retry(func() error { return os.RemoveAll(path) })
 }
 
 func (s *Store) removalError(cause error) error {
