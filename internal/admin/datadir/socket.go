@@ -46,7 +46,7 @@ func (d *Directory) Listen() (net.Listener, error) {
 }
 
 // makePrivateFolder returns nil if folder exists and no other user can enter it. The folder is the socket's
-// only access control, so the result is verified: some file systems ignore modes.
+// only access control, so the result is verified: some file systems ignore permissions.
 func makePrivateFolder(folder string) error {
 	if err := os.Mkdir(folder, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -58,19 +58,7 @@ func makePrivateFolder(folder string) error {
 	if !info.IsDir() {
 		return fmt.Errorf("%s is not a directory; rename or remove the file", folder)
 	}
-	if err := os.Chmod(folder, 0o700); err != nil {
-		return err
-	}
-	info, err = os.Lstat(folder)
-	if err != nil {
-		return err
-	}
-	hasUserIDs := os.Geteuid() >= 0
-	isPrivate := ownerOf(info) == os.Geteuid() && info.Mode().Perm() == 0o700
-	if hasUserIDs && !isPrivate {
-		return fmt.Errorf("%s is accessible to other users (owner %d, mode %s); remove it, or use a file system with Unix permissions", folder, ownerOf(info), info.Mode())
-	}
-	return nil
+	return restrictToUser(folder)
 }
 
 type socketListener struct {
