@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/demo/child"
@@ -74,7 +75,7 @@ func whileRunning(ctx context.Context, cmd *exec.Cmd, address string, measure fu
 		return sample{}, err
 	}
 	s, err := measure(address)
-	err = errors.Join(err, process.Stop())
+	err = errors.Join(err, cmd.Process.Signal(syscall.SIGTERM), process.AwaitStop())
 	s.serverCPU += childrenCPU() - before
 	return s, err
 }

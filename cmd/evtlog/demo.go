@@ -97,7 +97,10 @@ func openBrowser(url string) {
 		return
 	}
 	opener := "open"
-	if goruntime.GOOS == "linux" {
+	switch goruntime.GOOS {
+	case "windows":
+		opener = "explorer"
+	case "linux":
 		if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
 			return
 		}
@@ -125,12 +128,22 @@ func reportRows(r demo.Report) [][2]string {
 
 // The demo starts the hidden commands below as child processes.
 
+// untilInputEnds returns a context that ends when the demo closes this process's standard input.
+func (a *app) untilInputEnds(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		_, _ = io.Copy(io.Discard, a.stdin)
+	}()
+	return ctx
+}
+
 func (a *app) demoChild(name string, run func(ctx context.Context, url, queue string, out io.Writer) error) *cobra.Command {
 	var queue string
 	cmd := &cobra.Command{
 		Use: name, Hidden: true, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd.Context(), os.Getenv("EVTLOG_REDIS_URL"), queue, a.stdout)
+			return run(a.untilInputEnds(cmd.Context()), os.Getenv("EVTLOG_REDIS_URL"), queue, a.stdout)
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "queue of the demo's streams")
@@ -156,7 +169,7 @@ func (a *app) demoNodeCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Peers = strings.FieldsFunc(peers, func(r rune) bool { return r == ',' })
 			cfg.Bootstrap = len(cfg.Peers) == 0
-			return demo.Node(cmd.Context(), cfg, a.stdout)
+			return demo.Node(a.untilInputEnds(cmd.Context()), cfg, a.stdout)
 		},
 	}
 	cmd.Flags().StringVar(&cfg.Dir, "dir", "", "directory of the node")

@@ -7,13 +7,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/demo/devredis"
 )
 
-// stopTimeout is how long [Process.Stop] waits before it kills.
+// stopTimeout is how long [Process.AwaitStop] waits before it kills.
 const stopTimeout = 15 * time.Second
 
 // Process is a running child process.
@@ -34,7 +33,10 @@ func Self(args ...string) *exec.Cmd {
 
 // Start starts cmd. onLine receives each line of its standard output, and may be nil.
 func Start(cmd *exec.Cmd, onLine func(string)) (*Process, error) {
-	cmd.Stderr, cmd.SysProcAttr = os.Stderr, devredis.DiesWithParent()
+	cmd.Stderr = os.Stderr
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = devredis.DiesWithParent()
+	}
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -63,9 +65,9 @@ func (p *Process) Kill() {
 	}
 }
 
-// Stop sends SIGTERM and waits for the end. It kills a process that takes more than 15 s.
-func (p *Process) Stop() error {
-	_ = p.cmd.Process.Signal(syscall.SIGTERM)
+// AwaitStop waits for the end of a process that the caller has asked to stop. It kills a process
+// that takes more than 15 s.
+func (p *Process) AwaitStop() error {
 	defer time.AfterFunc(stopTimeout, p.Kill).Stop()
 	<-p.Ended
 	if p.Err != nil {

@@ -92,7 +92,7 @@ func startServer(ctx context.Context, path, dir string) (Server, error) {
 	socket := filepath.Join(dir, "redis.sock")
 	cmd := exec.Command(path, "--port", "0", "--unixsocket", socket, "--dir", dir, "--save", "", "--appendonly", "no",
 		"--logfile", filepath.Join(dir, "redis.log"))
-	cmd.SysProcAttr = DiesWithParent()
+	cmd.SysProcAttr = OwnProcessGroup() // the demo still needs the server after Ctrl-C
 	if err := cmd.Start(); err != nil {
 		return Server{}, fmt.Errorf("cannot start %s: %w", path, err)
 	}
