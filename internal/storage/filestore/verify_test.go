@@ -46,7 +46,7 @@ func intactFile(t *testing.T) []byte {
 func TestDamagedFileNeverReturnsWrongRecords(t *testing.T) {
 	t.Parallel()
 	whole := intactFile(t)
-	const page = 4096
+	page := os.Getpagesize()
 	rnd := rand.New(rand.NewPCG(1, 2))
 	harm := map[string]func(b []byte) []byte{
 		"a flipped bit":    func(b []byte) []byte { b[rnd.IntN(len(b))] ^= 1 << rnd.IntN(8); return b },
