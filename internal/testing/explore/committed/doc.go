@@ -8,9 +8,10 @@
 // # The model
 //
 // The model has one stream, one archive, two copies of Redis, two archivers and one consumer
-// group. It makes no assumption about clocks or leases: a writer picks any unused ID, and both
-// archivers run concurrently and may stall or crash between any two steps. A stalled archiver
-// also stands for a write that reaches the archive after its caller has timed out.
+// group. It makes no assumption about clocks or leases: a writer picks any ID that it can
+// reserve in the archive, and both archivers run concurrently and may stall or crash between any two
+// steps. A stalled archiver also stands for a write that reaches the archive after its caller has
+// timed out.
 //
 // A step is one Redis script or one archive call, with these simplifications: the lookup after a
 // lost reply, the VERIFY round of IfLast, the storing of a position, and a read between two checks

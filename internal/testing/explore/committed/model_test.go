@@ -58,6 +58,9 @@ type redis struct {
 	trimMark   uint8
 	undo       set
 	once       uint8 // the value of the only idempotency key
+
+	// leased contains the IDs that this copy has given to a writer. It is used only with noReservation.
+	leased set
 }
 
 type archiverStep uint8
@@ -89,6 +92,7 @@ type state struct {
 	faults       uint8
 	archive      set
 	stored       uint8 // the group's position in the archive
+	reserved     set   // the IDs that writers have reserved in the archive
 	archivers    [2]archiver
 
 	// The plain append whose replies are lost: its current ID, and the epoch in which it was sent.
@@ -98,9 +102,9 @@ type state struct {
 	held, heldEpoch uint8
 
 	// History, for the invariants.
-	used, retried, keyed, conditional, handled set
-	parent                                     [maxID + 1]uint8 // the IfLast of a conditional record
-	broken                                     uint8
+	used, reused, retried, keyed, conditional, handled set
+	parent                                             [maxID + 1]uint8 // the IfLast of a conditional record
+	broken                                             uint8
 }
 
 const (
@@ -119,7 +123,7 @@ type config struct {
 
 	noReadBound, noServerCheck, noMarker, noPublishCheck, noGuardCheck, noRecoveryCheck bool
 	noCompare, noUndo, noKeyRestore, noTrimMark, noSetID, noPositionCap, noRetryProof   bool
-	noReleaseCheck, noBlockChain                                                        bool
+	noReleaseCheck, noBlockChain, noReservation                                         bool
 
 	// wantOrder and wantNoUndo demand what the protocol does not promise without Commit.
 	wantOrder, wantNoUndo bool
@@ -252,13 +256,27 @@ func (s *state) view() set {
 	return s.archive.through(s.redis.trimMark) | s.redis.entries.above(s.redis.trimMark)
 }
 
+// isFree reports whether a writer may generate an ID.
+func (s *state) isFree(id uint8) bool { return !s.reserved.has(id) && !s.redis.leased.has(id) }
+
+// generate returns the state in which a writer has given a free ID to a new append.
+func (c *config) generate(s state, id uint8) state {
+	if c.noReservation {
+		s.redis.leased |= only(id)
+	} else {
+		s.reserved |= only(id)
+	}
+	s.reused |= s.used & only(id)
+	s.used |= only(id)
+	return s
+}
+
 func (c *config) appends(s state, emit step) {
 	for id := s.redis.lastID + 1; id <= c.ids; id++ {
-		if s.used.has(id) {
+		if !s.isFree(id) {
 			continue
 		}
-		n := s
-		n.used |= only(id)
+		n := c.generate(s, id)
 		n.redis.xadd(id)
 		emit(n, "writer: plain append", id)
 		if !c.isReady(s.redis) && !c.noGuardCheck {
@@ -303,11 +321,10 @@ func (c *config) retries(s state, emit step) {
 		return
 	}
 	for id++; id <= c.ids; id++ {
-		if s.used.has(id) {
+		if !s.isFree(id) {
 			continue
 		}
-		n := s
-		n.used |= only(id)
+		n := c.generate(s, id)
 		n.retried |= only(id)
 		n.retryID, n.retryEpoch = id, epoch
 		emit(n, "publisher: sends its record as", id, "and the request is lost")
@@ -523,6 +540,8 @@ func (c *config) broken(s state) string {
 		return "a group passed an archived record"
 	case s.broken == undoneAfterAck:
 		return "recovery removed a record that Redis had accepted"
+	case s.archive&s.reused != 0:
+		return "one archived record confirms two appends with equal IDs"
 	case (s.archive & s.keyed).count() > 1:
 		return "an idempotency key wrote twice"
 	case (s.archive & s.retried).count() > 1:

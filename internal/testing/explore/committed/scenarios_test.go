@@ -62,6 +62,8 @@ func TestLongEachRuleIsNeeded(t *testing.T) {
 		{"trim mark", config{ids: 3, faults: 1, noTrimMark: true}},
 		{"XSETID", config{ids: 3, faults: 1, noSetID: true}},
 		{"position cap", config{ids: 3, faults: 1, group: true, noPositionCap: true}},
+		{"reserved ids after a loss", config{ids: 3, faults: 1, noReservation: true}},
+		{"reserved ids with two primaries", config{ids: 3, splitBrain: true, noReservation: true}},
 		{"proof before a new id", config{ids: 3, faults: 1, retry: true, noRetryProof: true}},
 	})
 }
