@@ -83,13 +83,36 @@ func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outc
 	return done
 }
 
-// createAndRejectAppends first stores the stream's settings, without which Commit appends nothing.
+// createAndRejectAppends first stores the stream's settings and reserves IDs, without which Commit appends
+// nothing. An append whose precondition fails does both, and writes no record.
 func createAndRejectAppends(t *testing.T, s *Stream, store *archivetest.Memory) {
 	t.Helper()
+	_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: new(evtid.Max)}, nil)
+	if !errors.As(err, new(*evtlog.ConflictError)) {
+		t.Fatalf("got %v, want a conflict", err)
+	}
+	rejectAppends(store)
+}
+
+func TestCommitWritesNothingWithoutReservedIDs(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, _, s := startWithStream(t, StreamConfig{Archive: store, Durability: Commit})
 	if err := s.Admin().Create(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	rejectAppends(store)
+	for way, appendTo := range appendMethods {
+		_, err := appendTo(wait.Context(t), s)
+		if !errors.Is(err, evtlog.ErrUnavailable) || !errors.Is(err, errArchiveUnavailable) || errors.As(err, new(*evtlog.UncertainError)) {
+			t.Errorf("%s returned %v, want a rejection that names the archive's error", way, err)
+		}
+	}
+	if n := srv.Do("XLEN", s.name.Key()); n != ":0" {
+		t.Errorf("Redis has %s records, want none", n)
+	}
+	store.SetHook(nil)
+	appendOne(t, s)
 }
 
 // rejectAppends makes the archive fail like one on a full disk.

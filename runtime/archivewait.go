@@ -56,6 +56,15 @@ func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 // awaitArchive waits for the records to be archived and returns one error per ID, which is nil for
 // an archived record.
 func (s *Stream) awaitArchive(ctx context.Context, ids ...evtid.ID) []error {
+	return s.awaitTickets(ctx, (*archivewait.Ticket).Err, ids)
+}
+
+// awaitAppended is like awaitArchive for records that evtlog has appended.
+func (s *Stream) awaitAppended(ctx context.Context, ids ...evtid.ID) []error {
+	return s.awaitTickets(ctx, (*archivewait.Ticket).OwnErr, ids)
+}
+
+func (s *Stream) awaitTickets(ctx context.Context, resultOf func(*archivewait.Ticket) error, ids []evtid.ID) []error {
 	tickets := make([]*archivewait.Ticket, len(ids))
 	for i, id := range ids {
 		tickets[i] = s.waiters.Add(id)
@@ -66,7 +75,7 @@ func (s *Stream) awaitArchive(ctx context.Context, ids ...evtid.ID) []error {
 			s.waiters.Cancel(tickets[i:]...)
 			return append(results, slices.Repeat([]error{err}, len(ids)-i)...)
 		}
-		results = append(results, t.Err())
+		results = append(results, resultOf(t))
 	}
 	return results
 }
@@ -138,7 +147,7 @@ func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 	if s.cfg.Durability != Commit || !acceptedByRedis(err) {
 		return err
 	}
-	if result := s.awaitArchive(ctx, id)[0]; result != nil {
+	if result := s.awaitAppended(ctx, id)[0]; result != nil {
 		return s.unconfirmedError(ctx, id, result)
 	}
 	return err
@@ -157,7 +166,7 @@ func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, er
 			ids = append(ids, r.ID)
 		}
 	}
-	for i, result := range s.awaitArchive(ctx, ids...) {
+	for i, result := range s.awaitAppended(ctx, ids...) {
 		if result == nil {
 			continue
 		}

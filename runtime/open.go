@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/reservation"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
@@ -263,11 +264,19 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	startIdle := s.activity.IsEmpty() || s.archive != nil && s.rt.verifications.isSkipped()
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
-			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: startIdle, Memory: s.publisherBudget(),
+			Number: number, Reserver: s.newReserver(), Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: startIdle, Memory: s.publisherBudget(),
 			OnCommit: s.onCommit, AwaitArchive: s.publisherArchiveWait(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})
 	return s.start(ctx, s.writer.Spec())
+}
+
+// newReserver returns nil if the stream's IDs need no reservation in the archive.
+func (s *Stream) newReserver() *reservation.Reserver {
+	if !s.mayShareArchive() {
+		return nil
+	}
+	return reservation.New(s.archive, s.name)
 }
 
 func (s *Stream) onCommit(oldest, newest evtid.ID, n int) {

@@ -223,4 +223,5 @@ func (a *publisherActor) drain() {
 		defer cancel()
 		_ = a.writer.run(ctx, ctx) // run has logged the error
 	}
+	a.writer.ids.release(a.workCtx)
 }

@@ -26,6 +26,9 @@
 // retries with a new ID. The records of one [Publisher.AppendBatch] keep their order, but other
 // processes' records may be interleaved with them.
 //
+// On an archived stream, the writer first reserves a range of IDs in the archive (see package
+// reservation). No other append then has the same ID, even in another Redis.
+//
 // # Outcomes
 //
 // Every append is committed, rejected or uncertain, and the publisher never guesses which. If a

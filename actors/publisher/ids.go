@@ -27,7 +27,9 @@ type idAllocator struct {
 	cfg    *Config
 	clock  serverclock.Clock
 	minter evtid.Minter
-	// ms and number are the timestamp, in Unix milliseconds, and the writer number that are reserved
+	// reserved confines the IDs to a range that the archive has granted.
+	reserved reservedIDs
+	// ms and number are the timestamp, in Unix milliseconds, and the writer number that are leased
 	// for the current flush.
 	ms     int64
 	number int
@@ -39,13 +41,13 @@ type idAllocator struct {
 	topIsStale bool
 }
 
-// tryReserve chooses the timestamp and the writer number for the next flush. It returns false if the
+// tryLease chooses the timestamp and the writer number for the next flush. It returns false if the
 // number's lease must be renewed first.
-func (a *idAllocator) tryReserve() bool { return a.tryReserveAt(a.now()) }
+func (a *idAllocator) tryLease() bool { return a.tryLeaseAt(a.now()) }
 
 func (a *idAllocator) now() int64 { return a.clock.Now().UnixMilli() + clockLead(a.overtakes) }
 
-func (a *idAllocator) tryReserveAt(now int64) bool {
+func (a *idAllocator) tryLeaseAt(now int64) bool {
 	number, ms, ok := a.cfg.Number.Reserve(now)
 	if ok {
 		a.ms, a.number = ms, number
@@ -53,41 +55,66 @@ func (a *idAllocator) tryReserveAt(now int64) bool {
 	return ok
 }
 
-// reserve is like tryReserve, but renews the lease if necessary.
-func (a *idAllocator) reserve(ctx context.Context) error {
+// lease is like tryLease, but renews the lease if necessary.
+func (a *idAllocator) lease(ctx context.Context) error {
 	now := a.now()
-	reserved := a.tryReserveAt(now)
-	if reserved {
+	leased := a.tryLeaseAt(now)
+	if leased {
 		return nil
 	}
 	if err := a.cfg.Number.Renew(ctx); err != nil {
 		return fmt.Errorf("cannot renew the writer number: %w", err)
 	}
-	reserved = a.tryReserveAt(now)
-	if !reserved {
+	leased = a.tryLeaseAt(now)
+	if !leased {
 		return fmt.Errorf("the writer number is not valid at %s", time.UnixMilli(now))
 	}
 	return nil
 }
 
-func (a *idAllocator) next() (evtid.ID, error) { return a.minter.Mint(a.ms, a.number) }
+// nextMilli returns the lowest timestamp that the next ID can have.
+func (a *idAllocator) nextMilli() int64 { return max(a.ms, a.minter.Last().UnixMilli()) }
 
-func (a *idAllocator) nextIsConsecutive() bool { return a.minter.NextIsConsecutive(a.ms, a.number) }
+// isReserved reports whether the archive has granted the IDs of the next flush.
+func (a *idAllocator) isReserved() bool { return a.reserved.covers(a.number, a.nextMilli()) }
+
+func (a *idAllocator) reserve(ctx context.Context) error {
+	return a.reserved.extend(ctx, a.number, a.nextMilli())
+}
+
+func (a *idAllocator) release(ctx context.Context) { a.reserved.release(ctx, a.minter.Last()) }
+
+func (a *idAllocator) next() (evtid.ID, error) {
+	number, ms := a.reserved.confine(a.number, a.ms)
+	id, err := a.minter.Mint(ms, number)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	return id, a.reserved.check(id)
+}
+
+func (a *idAllocator) nextIsConsecutive() bool {
+	number, ms := a.reserved.confine(a.number, a.ms)
+	return a.minter.NextIsConsecutive(ms, number)
+}
 
 // assignAtomic assigns an ID to each record of an atomic append, and returns the last ID. The IDs are
 // consecutive, so that package httpclient can derive all of them from the last.
 func (a *idAllocator) assignAtomic(records []evtlog.Record) (evtid.ID, error) {
-	if err := wire.MintAtomic(&a.minter, a.ms, a.number, records); err != nil {
+	number, ms := a.reserved.confine(a.number, a.ms)
+	if err := wire.MintAtomic(&a.minter, ms, number, records); err != nil {
 		return evtid.ID{}, err
 	}
-	return records[len(records)-1].ID, nil
+	last := records[len(records)-1].ID
+	return last, a.reserved.check(last)
 }
 
 // startAbove makes all later IDs higher than id.
 func (a *idAllocator) startAbove(id evtid.ID) { a.minter.Advance(id) }
 
 func (a *idAllocator) isFromOtherWriter(id evtid.ID) bool {
-	return a.minter.Last().Less(id) || id.Node() != a.number
+	number, _ := a.reserved.confine(a.number, a.ms)
+	return a.minter.Last().Less(id) || id.Node() != number
 }
 
 // catchUp continues above the stream's highest ID after a record was overtaken.

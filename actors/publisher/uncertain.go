@@ -55,7 +55,7 @@ func (p *Publisher) lookUp(ctx context.Context, id evtid.ID) (verdict, error) {
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	sent := sentAppend{id: id, matches: func(evtlog.Record) bool { return true }}
+	sent := sentAppend{id: id, matches: func(stored evtlog.Record) bool { return !stored.Unbranded }}
 	q := inquiry{p: p, appends: []sentAppend{sent}, lookUp: c.Lookup, timeout: resolveTimeout}
 	if err := q.gather(ctx); err != nil {
 		if ctx.Err() != nil {

@@ -25,6 +25,7 @@
 //   - An atomic append can be undone until it is archived, because its preconditions were checked
 //     against a history that may turn out to be wrong.
 //   - With Commit, a reader holds each record until P covers it in the epoch of the read ([Hold]).
+//   - The publisher uses only IDs that it has reserved in the archive (see package reservation).
 //   - The publisher gives a record a new ID only after proof that the old ID will never be archived.
 //
 // # The procedure

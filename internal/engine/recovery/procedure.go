@@ -48,6 +48,8 @@ func (r *Recoverer) attempt(ctx context.Context, g goal) error {
 type procedure struct {
 	*Recoverer
 	goal goal
+	// found is the phase in which the attempt found the stream.
+	found redislog.Phase
 	// state contains the epoch and the published watermark on which each write is conditional.
 	state    redislog.State
 	archived archiveState
@@ -63,6 +65,7 @@ func (p *procedure) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	p.found = p.state.Phase
 	if p.goal.isReached(p.state) {
 		return nil
 	}
@@ -177,6 +180,7 @@ func (p *procedure) diverge(ctx context.Context) error {
 		return err
 	}
 	p.state = next
+	p.rollbacks.add(p.found, p.log.Restarts(), time.Now())
 	p.reportStart(found.Phase)
 	p.reportSkipped(skipped)
 	suspect := p.unpublished()

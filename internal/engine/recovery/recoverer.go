@@ -96,6 +96,10 @@ type Recoverer struct {
 	// bucketLock allows one restore of the idempotency keys in the bucket at a time.
 	bucketLock chan struct{}
 
+	// rollbacks and checkedWatermark detect a second Redis (see secondredis.go).
+	rollbacks        rollbacks
+	checkedWatermark atomic.Pointer[evtid.ID]
+
 	// lock allows one attempt at a time, and protects progress. It is a channel so that waiting for
 	// it can be cancelled.
 	lock     chan struct{}

@@ -128,8 +128,6 @@ func TestAReleasedNumberIsSoonFree(t *testing.T) {
 func TestConfiguredWriterNumberDisplacesItsHolder(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	// The first one that is given out, 0, cannot be set by hand.
-	numberOf(t, l.client, 0)
 	automatic := numberOf(t, l.client, 0)
 	// Two processes with one number differ by the end of their terms.
 	for begin := time.Now().UnixMilli(); time.Now().UnixMilli() == begin; runtime.Gosched() {

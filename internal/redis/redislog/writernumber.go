@@ -21,14 +21,15 @@ const (
 	numberMargin = time.Second
 )
 
-// ErrNoWriterNumber is returned if all 1,024 writer numbers of the server are taken. A number is
+// ErrNoWriterNumber is returned if all 1,023 writer numbers of the server are taken. A number is
 // free again 30 seconds after a crash of its process, so try again
 // later, or let fewer processes append.
 var ErrNoWriterNumber = errors.New("all writer numbers are in use")
 
-// WriterNumber is a process's lease on a number from 0 to evtid.MaxNode. The number is part of
-// every ID that the process generates, so two processes never generate the same ID. Redis stores
-// the leases in {emq}:writers. A WriterNumber is safe for concurrent use.
+// WriterNumber is a process's lease on a number from 1 to evtid.MaxNode. The number is part of
+// every ID that the process generates, so two processes do not generate the same ID while Redis keeps
+// the leases in {emq}:writers. The number 0 is left to the IDs that Redis generates for other clients.
+// A WriterNumber is safe for concurrent use.
 type WriterNumber struct {
 	c *Client
 	// fixed is the configured number, or 0 if any free number will do.
@@ -81,7 +82,7 @@ func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
 	case held != nil:
 		number, last = strconv.Itoa(held.number), strconv.FormatInt(held.last, 10)
 	}
-	cmd := command{writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode + 1, length.Milliseconds(), number, last}
+	cmd := command{writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode, length.Milliseconds(), number, last}
 	return n.c.with(ctx, keyspace.VersionKey, "take a writer number", cmd.then(func(reply any) error {
 		if reply == nil {
 			return fmt.Errorf("%w in Redis at %s", ErrNoWriterNumber, n.c.Addr())

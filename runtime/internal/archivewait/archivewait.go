@@ -4,6 +4,9 @@
 // can advance past a record that Redis lost before it was archived. If the archiver runs in this
 // process, it confirms the records that it has stored. All other records are read back from the
 // archive. A read decompresses a whole block, so callers that wait for nearby IDs share one reader.
+//
+// A record with the awaited ID is the awaited record only because its publisher has reserved that ID in
+// the archive (see package reservation).
 package archivewait
 
 import (
@@ -48,6 +51,7 @@ type Ticket struct {
 
 	done      chan struct{}
 	result    error
+	unbranded bool
 	cancelled bool
 }
 
@@ -58,6 +62,15 @@ func (t *Ticket) Done() <-chan struct{} { return t.done }
 // advanced past the ID without the record, or the error from reading the archive. Call Err only
 // after Done is closed.
 func (t *Ticket) Err() error { return t.result }
+
+// OwnErr is like [Ticket.Err] for a record that evtlog has appended. Other Redis clients reserve no IDs,
+// so one of their records can have the awaited ID. Such a record confirms nothing.
+func (t *Ticket) OwnErr() error {
+	if t.unbranded {
+		return evtlog.ErrNotArchived
+	}
+	return t.result
+}
 
 // reader is the state of a goroutine that scans the archive and completes tickets in ID order.
 // Waiters.mu protects the fields.
@@ -131,8 +144,9 @@ func (w *Waiters) Confirm(records []evtlog.Record) {
 func (r *reader) confirm(records []evtlog.Record) {
 	waiting := r.tickets[:0]
 	for _, t := range r.tickets {
-		_, stored := slices.BinarySearchFunc(records, t.ID, func(record evtlog.Record, id evtid.ID) int { return record.ID.Compare(id) })
+		i, stored := slices.BinarySearchFunc(records, t.ID, func(record evtlog.Record, id evtid.ID) int { return record.ID.Compare(id) })
 		if stored {
+			t.unbranded = records[i].Unbranded
 			close(t.done)
 		} else {
 			waiting = append(waiting, t)
@@ -203,7 +217,7 @@ func (w *Waiters) read(ctx context.Context, r *reader, first evtid.ID) error {
 		if err != nil {
 			return err
 		}
-		w.confirmRecord(r, record.ID)
+		w.confirmRecord(r, record)
 		if ctx.Err() != nil { // no ticket is left
 			return nil
 		}
@@ -212,12 +226,16 @@ func (w *Waiters) read(ctx context.Context, r *reader, first evtid.ID) error {
 	return nil
 }
 
-// confirmRecord completes the tickets for an ID that a read has returned. Tickets for lower IDs
+// confirmRecord completes the tickets for a record that a read has returned. Tickets for lower IDs
 // fail, because the read has skipped them.
-func (w *Waiters) confirmRecord(r *reader, id evtid.ID) {
+func (w *Waiters) confirmRecord(r *reader, record evtlog.Record) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	id := record.ID
 	r.complete(id.Prev(), evtlog.ErrNotArchived)
+	for i := 0; i < len(r.tickets) && r.tickets[i].ID == id; i++ {
+		r.tickets[i].unbranded = record.Unbranded
+	}
 	r.complete(id, nil)
 	r.position = id.Next()
 	w.stopIfUnused(r)

@@ -1,7 +1,7 @@
 -- Leases a writer number to a process, or renews its lease.
 --
 -- KEYS: a sorted set that maps each number to the last Unix millisecond of its lease
--- ARGV: how many numbers exist; the TTL in ms; the process's current number or ''; the end of its
+-- ARGV: the highest number; the TTL in ms; the process's current number or ''; the end of its
 -- lease, or '' for a configured number, which is taken even from another process
 -- Reply: the number, the end of the new lease, and the end of the previous holder's lease, above
 -- which new IDs must lie. The reply is false if all numbers are leased.
@@ -23,9 +23,9 @@ if ARGV[3] ~= '' then
 end
 
 if redis.call('ZCARD', set) < count then
-  for first = 0, count - 1, 128 do
+  for first = 1, count, 128 do
     local members = {}
-    for n = first, math.min(first + 128, count) - 1 do
+    for n = first, math.min(first + 127, count) do
       table.insert(members, 0)
       table.insert(members, n)
     end
