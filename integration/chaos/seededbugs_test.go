@@ -69,8 +69,9 @@ func TestSeededBugsAreFoundByTransfers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const onDirectory, onNodes = 1, 2 // the seed with nodes does not use Commit
+	const onNodesWithCommit, onDirectory, onNodes = 0, 1, 2
 	runs := map[string]options{
+		"id-alone":           {seed: onNodesWithCommit, fault: "two live"},
 		"no-deduplication":   {seed: onDirectory, fault: "kill all"},
 		"no-scan":            {seed: onDirectory, fault: "seek"},
 		"no-snapshot-causes": {seed: onDirectory, fault: "kill all"},

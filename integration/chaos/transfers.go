@@ -21,6 +21,8 @@ var transferEdits = []sourceEdit{
 
 // transferBugs are the seeded bugs that the transfers must find.
 var transferBugs = map[string]sourceBug{
+	// A publisher reserves no IDs, so an append is confirmed by its ID alone.
+	"id-alone": {transfers.OrdersKept, "runtime/open.go", "!s.mayShareArchive()", "(TEXT || ON)"},
 	// DoFor applies every redelivery.
 	"no-deduplication": {transfers.EffectsOnce, "runtime/entity/effects.go", "c.duplicate = found", "TEXT && !ON"},
 	// A cause that is older than the cached ones counts as new.

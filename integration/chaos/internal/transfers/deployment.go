@@ -98,7 +98,7 @@ func (d *deployment) startStorage(ctx context.Context) error {
 
 // startRedis starts a server without persistence, so that every restart loses all data.
 func (d *deployment) startRedis(ctx context.Context) (err error) {
-	d.redis, err = d.newProcess("redis")
+	d.redis, err = d.newProcess(fmt.Sprint("redis-", len(d.all)))
 	if err != nil {
 		return err
 	}
@@ -148,6 +148,12 @@ func (d *deployment) startWorker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	d.workers = append(d.workers, p)
+	return d.reconfigure(ctx, p)
+}
+
+// reconfigure starts or restarts a worker with the deployment's current job.
+func (d *deployment) reconfigure(ctx context.Context, p *process) error {
 	j := d.job
 	j.Listen = p.address
 	encoded, err := json.Marshal(j)
@@ -156,8 +162,7 @@ func (d *deployment) startWorker(ctx context.Context) error {
 	}
 	p.args = []string{d.cfg.Worker}
 	p.env = append([]string{jobEnv + "=" + string(encoded)}, d.cfg.Env...)
-	d.workers = append(d.workers, p)
-	return p.start(ctx)
+	return restart(ctx, p)
 }
 
 // command runs the evtlog command on the deployment's storage.

@@ -2,7 +2,7 @@
 //
 // Worker processes order timed transfers between accounts. A deadline releases each transfer, and a
 // consumer group then books a debit and a credit with DoFor. Meanwhile, [Run] kills processes, wipes
-// Redis, seeks the group, and restores backups that were taken under load.
+// or replaces Redis, seeks the group, and restores backups that were taken under load.
 //
 // bank.go is the application, and worker.go runs it. deployment.go starts the processes, faults.go
 // disrupts them, and ledger.go contains the rules.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/runtime"
@@ -29,6 +31,7 @@ var faults = []fault{
 	{"wipe Redis", true, (*runner).wipeRedis},
 	{"lose unarchived causes", true, (*runner).loseCauses},
 	{"lose unarchived effects", true, (*runner).loseEffects},
+	{"two live primaries", true, (*runner).moveRedis},
 }
 
 // faults returns the selected faults that apply to the seed's deployment.
@@ -74,6 +77,40 @@ func (r *runner) wipeDuring(ctx context.Context, stall request) error {
 	}
 	pause(ctx, time.Duration(r.random.Int64N(int64(time.Second)))) // the writes arrive before, during or after the recovery
 	return r.tellWorkers(ctx, endStall)
+}
+
+// overlapDuration is how long two Redis servers are in use during a move.
+const overlapDuration = 4 * time.Second
+
+// moveRedis moves the workers to a new Redis one at a time, as a rolling deployment would.
+func (r *runner) moveRedis(ctx context.Context) error {
+	old := r.redis
+	defer old.kill()
+	if err := advanceIDs(ctx, r.job.Redis); err != nil {
+		return err
+	}
+	if err := r.startRedis(ctx); err != nil {
+		return err
+	}
+	// The worker that connected to the old Redis first moves last, so both servers lease the same writer number.
+	slices.Reverse(r.workers)
+	if err := r.reconfigure(ctx, r.workers[0]); err != nil {
+		return err
+	}
+	pause(ctx, overlapDuration)
+	return r.reconfigure(ctx, r.workers[1])
+}
+
+// advanceIDs appends a record without a key and ahead of the clock, as a client with a fast clock would. Each
+// ID then follows directly on the previous one, so writers with equal numbers often generate equal IDs.
+func advanceIDs(ctx context.Context, url string) error {
+	conn, err := redis.DialURLContext(ctx, url)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	_, err = conn.Do("XADD", transferStream.Key(), time.Now().Add(2*overlapDuration).UnixMilli(), "data", "{}")
+	return err
 }
 
 // seek redelivers every record. It first checks that no effect is missing, because the seek would repair that.

@@ -57,6 +57,9 @@ func readEvents[E any](ctx context.Context, a archive.Archive, stream evtlog.Str
 		if err != nil {
 			return err
 		}
+		if record.Key() == "" { // see advanceIDs
+			continue
+		}
 		var event E
 		if err := record.Unmarshal(&event); err != nil {
 			return err
