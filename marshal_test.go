@@ -72,6 +72,11 @@ func TestMarshalFollowsJSONTagsAndMethods(t *testing.T) {
 }
 
 func TestMarshalRejectsLossyValues(t *testing.T) {
+	type cents struct{ amount int }
+	type shadowed struct {
+		paid
+		Cents int
+	}
 	type timed struct {
 		time.Time
 		N int
@@ -87,6 +92,10 @@ func TestMarshalRejectsLossyValues(t *testing.T) {
 		{map[string]int{"\xff": 1}, "not valid UTF-8"},
 		{json.RawMessage("\"\xff\""), "not valid UTF-8"},
 		{func() {}, "unsupported type"},
+		{struct{ Amount cents }{cents{250}}, ".Amount.amount; export"},
+		{map[string]any{"a": []cents{{250}}}, "[][].amount; export"},
+		{struct{ Err error }{io.EOF}, ".Err.s; export"},
+		{shadowed{paid: paid{Cents: 1}}, ".paid.Cents; give each field"},
 	} {
 		if data, err := evtlog.Marshal(c.in); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%T: %q, %v; want an error with %q", c.in, data, err, c.want)

@@ -48,7 +48,7 @@ type causeCache struct {
 	// scanned contains the result of the latest scan of the key's records: the causes whose IDs are near
 	// the ID that was looked up. A scan is needed for an ID that is too old for Recent, typically after a
 	// seek. scanned is not part of a snapshot.
-	scanned idRange
+	scanned idRange `json:"-"`
 }
 
 // rememberCause adds the cause of the key's next record to the caches.

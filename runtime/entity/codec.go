@@ -94,7 +94,7 @@ func (c *Config[S, E]) roundTrip(event E, fields []evtlog.Field) (none E, err er
 		return none, fmt.Errorf("cannot store %T: its JSON cannot be decoded: %w; use fields of concrete types, or add an UnmarshalJSON method", event, err)
 	}
 	if path, differs := difference(original, target.Elem()); differs {
-		return none, fmt.Errorf(`cannot store %T: JSON does not restore %[1]T%s; use an exported field with a concrete type and a unique name, or tag the field json:"-"`, event, path)
+		return none, fmt.Errorf(`cannot store %T: JSON does not restore %[1]T%s; give the field a concrete type, or tag it json:"-"`, event, path)
 	}
 	return c.latest(target.Elem())
 }
@@ -129,7 +129,7 @@ func difference(original, decoded reflect.Value) (path string, differs bool) {
 func structDifference(original, decoded reflect.Value) (path string, differs bool) {
 	for i := range original.NumField() {
 		field := original.Type().Field(i)
-		if field.Tag.Get("json") == "-" {
+		if field.Tag.Get("json") == "-" || eventjson.IsMessageCache(original.Type(), field) {
 			continue
 		}
 		if path, differs := difference(original.Field(i), decoded.Field(i)); differs {

@@ -54,14 +54,13 @@ func TestRoundTripNamesTheLostField(t *testing.T) {
 		{event{ByName: map[string]money{"a": {1}}}, "event.ByName[].cents;"},
 		{event{Any: 1}, "event.Any;"},
 		{event{gross: gross{1}}, "event.gross.Total;"},
-		{event{Stamped: stamped{now, 1}}, "event.Stamped.cents;"},
+		{event{Stamped: stamped{now, 1}}, "encoded as its embedded Time"},
 		{event{Stringer: time.Second}, "cannot be decoded"},
 	} {
 		fields, err := evtlog.Marshal(c.event)
-		if err != nil {
-			t.Fatal(err)
+		if err == nil {
+			_, err = new(Config[int, event]).roundTrip(c.event, fields)
 		}
-		_, err = new(Config[int, event]).roundTrip(c.event, fields)
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: the error is %v, want %q", fields, err, c.want)
 		}

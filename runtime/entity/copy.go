@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/evtlog/evtlog/internal/codec/eventjson"
 )
 
 // Commands change a copy of the state, whereas a rebuild applies all events to one value. Both must
@@ -70,11 +72,12 @@ func (c *copier) detach(v reflect.Value) {
 	if layout.plain {
 		return
 	}
-	if !v.CanSet() { // an unexported field
-		v = reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
-	}
+	v = settable(v)
 	switch v.Kind() {
 	case reflect.Struct:
+		for _, i := range layout.cacheFields {
+			settable(v.Field(i)).SetZero()
+		}
 		for _, i := range layout.deepFields {
 			c.detach(v.Field(i))
 		}
@@ -85,6 +88,14 @@ func (c *copier) detach(v reflect.Value) {
 			v.Set(c.copyOf(v))
 		}
 	}
+}
+
+// settable returns the addressable value v in a form that can be set, even if v is an unexported field.
+func settable(v reflect.Value) reflect.Value {
+	if v.CanSet() {
+		return v
+	}
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
 }
 
 func (c *copier) detachElements(list reflect.Value) {
@@ -190,6 +201,9 @@ type layout struct {
 	plain bool
 	// deepFields contains the indices of a struct's fields that are not plain.
 	deepFields []int
+	// cacheFields contains the indices of a protobuf message's caches, which are zero in a copy. proto.Clone
+	// would not preserve which pointers to nested messages are equal.
+	cacheFields []int
 }
 
 // layouts caches the results of layoutOf by type.
@@ -214,13 +228,15 @@ func newLayout(t reflect.Type) layout {
 	case reflect.Array:
 		return layout{plain: layoutOf(t.Elem()).plain}
 	case reflect.Struct:
-		var deep []int
+		var deep, caches []int
 		for i := range t.NumField() {
-			if !layoutOf(t.Field(i).Type).plain {
+			if eventjson.IsMessageCache(t, t.Field(i)) {
+				caches = append(caches, i)
+			} else if !layoutOf(t.Field(i).Type).plain {
 				deep = append(deep, i)
 			}
 		}
-		return layout{plain: len(deep) == 0, deepFields: deep}
+		return layout{plain: len(deep)+len(caches) == 0, deepFields: deep, cacheFields: caches}
 	}
 	return layout{plain: true}
 }

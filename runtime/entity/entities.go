@@ -249,7 +249,8 @@ const (
 //
 // Events are stored as JSON. A command fails if one of its events would not decode to an equal value,
 // apart from fields tagged json:"-" and types with their own unmarshal method. A stored event with a
-// JSON member that its Go type lacks fails the key's calls. [evtlog.Types] explains how to change an event.
+// JSON member that its Go type lacks fails the key's calls. [evtlog.Types] explains how to change an event,
+// and [Proto] how to use protobuf messages.
 type Config[S, E any] struct {
 	// Apply updates the state with one event, starting from the zero S. Apply must be
 	// deterministic, because it is called again whenever the state is rebuilt. Store timestamps and
@@ -304,7 +305,7 @@ func (c Config[S, E]) check(state shape) error {
 	case c.Types == nil && upcast.Declared(reflect.TypeFor[E]()):
 		return &evtlog.ConfigError{Field: "Types", Reason: "required when the event type has an Upcast method", Hint: "register the old and the new type"}
 	case c.Snapshot != "" && state.lostField != "":
-		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
+		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, wrap a protobuf message in entity.Proto, or add MarshalJSON and UnmarshalJSON"}
 	case c.Deadline != nil && c.OnDeadline == nil:
 		return &evtlog.ConfigError{Field: "OnDeadline", Reason: "required when Deadline is set", Hint: "set it to the function that returns the events of a deadline"}
 	case c.Deadline == nil && c.OnDeadline != nil:

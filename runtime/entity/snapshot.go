@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/codec/eventjson"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
@@ -80,8 +81,10 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 // encodeSnapshot encodes v as JSON. It fails if the result is too large, or would not decode to an
 // equivalent state.
 func encodeSnapshot[S any](v version[S], name string) (string, error) {
+	// Encoding fills the caches of protobuf messages, so it must not touch a state that callers are reading.
+	state, _ := deepCopy(v.state) // hasAliases reports an overlap
 	record, err := evtlog.Marshal(snapshot[S]{
-		Version: name, Count: v.count, First: v.first, Last: v.last, State: *v.state,
+		Version: name, Count: v.count, First: v.first, Last: v.last, State: *state,
 		BeforeUnnumbered: v.beforeUnnumbered, RemovedThrough: v.removedThrough, Causes: v.causes, Deadline: v.marked,
 	})
 	if err != nil {
@@ -92,13 +95,20 @@ func encodeSnapshot[S any](v version[S], name string) (string, error) {
 		return "", fmt.Errorf("snapshot of %d bytes exceeds the limit of %d bytes; make the state smaller", len(data.Value), maxSnapshotBytes)
 	}
 	decoded, ok := decodeSnapshot[S]([]byte(data.Value), name)
-	if !ok || !reflect.DeepEqual(decoded.state, v.state) {
+	if !ok || !haveEqualData(decoded.state, v.state) {
 		return "", errStateChanged
 	}
 	if hasAliases(v.state) {
 		return "", errStateHasAliases
 	}
 	return data.Value, nil
+}
+
+// haveEqualData compares copies of two states, because copies lack the caches of protobuf messages.
+func haveEqualData[S any](a, b *S) bool {
+	a, _ = deepCopy(a)
+	b, _ = deepCopy(b)
+	return reflect.DeepEqual(a, b)
 }
 
 // saveSnapshotIfDue saves a snapshot once snapshotEvery events have been applied since the previous
@@ -177,6 +187,9 @@ func (w *typeWalk) add(t reflect.Type, path string, byFields bool) {
 	switch t.Kind() {
 	case reflect.Struct:
 		for f := range t.Fields() {
+			if eventjson.IsMessageCache(t, f) || eventjson.IsUnknownFields(t, f) {
+				continue
+			}
 			w.addField(f, path+"."+f.Name, byFields)
 		}
 	case reflect.Array, reflect.Map, reflect.Slice, reflect.Pointer:
@@ -221,20 +234,20 @@ func hasAliases(state any) bool {
 }
 
 // addSpans appends the address ranges that are reachable from v. It skips types with a custom
-// unmarshaler, which are responsible for restoring their own references.
+// unmarshaler, which are responsible for restoring their own references, except for protobuf messages.
 func addSpans(spans []span, v reflect.Value) []span {
-	if !v.IsValid() || hasUnmarshaler(v.Type()) {
+	if !v.IsValid() || hasUnmarshaler(v.Type()) && !isProtobuf(v.Type()) {
 		return spans
 	}
 	if size := referredBytes(v); size > 0 {
 		spans = append(spans, span{v.Pointer(), v.Pointer() + size})
 	}
 	switch v.Kind() {
-	case reflect.Pointer:
+	case reflect.Pointer, reflect.Interface:
 		return addSpans(spans, v.Elem())
 	case reflect.Struct:
-		for _, field := range v.Fields() {
-			spans = addSpans(spans, field)
+		for _, i := range layoutOf(v.Type()).deepFields {
+			spans = addSpans(spans, v.Field(i))
 		}
 	case reflect.Map, reflect.Slice, reflect.Array:
 		if v.Type().Elem().Kind() <= reflect.Complex128 { // booleans and numbers contain no references
