@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/testclock"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -33,6 +34,9 @@ const synctestYear = 2000
 // test fails if the runtime cannot start, or takes more than 10 seconds to stop. cfg.Redis is
 // ignored. If cfg.Logger is nil, log messages, including handler errors, are written to the test's
 // output.
+//
+// The runtime's entities apply each new event a second time, as a replay after a restart would. The test
+// fails if the two states differ.
 //
 // The in-memory log behaves like Redis except in durability and speed, so use a real server for
 // benchmarks and failure tests. Start cannot be used inside [testing/synctest.Test].
@@ -55,7 +59,8 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: &level}))
 	}
-	rt, err := runtime.Start(testclock.With(t.Context(), clock), cfg)
+	ctx := bridge.WithReplayCheck(t.Context(), func(err error) { t.Errorf("evtlogtest: %v", err) })
+	rt, err := runtime.Start(testclock.With(ctx, clock), cfg)
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
 	}

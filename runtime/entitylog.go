@@ -73,6 +73,8 @@ func (l *entityLog) Logger() *slog.Logger { return l.stream.rt.cfg.Logger }
 
 func (l *entityLog) Now() time.Time { return l.stream.rt.Now() }
 
+func (l *entityLog) ReplayCheck() func(error) { return l.stream.rt.failTest }
+
 func (l *entityLog) Expire() time.Duration { return l.stream.cfg.Expire }
 
 func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func() entitylog.Stats) (*supervise.Component, error) {

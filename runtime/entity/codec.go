@@ -1,7 +1,6 @@
 package entity
 
 import (
-	"bytes"
 	"fmt"
 	"reflect"
 	"strconv"
@@ -93,96 +92,8 @@ func (c *Config[S, E]) roundTrip(event E, fields []evtlog.Field) (none E, err er
 	if err := eventjson.Decode(data, target.Interface()); err != nil {
 		return none, fmt.Errorf("cannot store %T: its JSON cannot be decoded: %w; use fields of concrete types, or add an UnmarshalJSON method", event, err)
 	}
-	if path, differs := difference(original, target.Elem()); differs {
+	if path, differs := new(comparer).difference(original, target.Elem()); differs {
 		return none, fmt.Errorf(`cannot store %T: JSON does not restore %[1]T%s; give the field a concrete type, or tag it json:"-"`, event, path)
 	}
 	return c.latest(target.Elem())
-}
-
-// difference returns the path of the first part of original that decoded lacks. Nil and empty
-// collections count as equal. Fields tagged json:"-" and types that decode themselves are not compared.
-func difference(original, decoded reflect.Value) (path string, differs bool) {
-	if !original.IsValid() || !decoded.IsValid() {
-		return "", original.IsValid() != decoded.IsValid()
-	}
-	if original.Type() != decoded.Type() {
-		return "", true
-	}
-	if decodesItself(original.Type()) {
-		return "", false
-	}
-	switch original.Kind() {
-	case reflect.Pointer, reflect.Interface:
-		return difference(original.Elem(), decoded.Elem())
-	case reflect.Struct:
-		return structDifference(original, decoded)
-	case reflect.Slice, reflect.Array:
-		return listDifference(original, decoded)
-	case reflect.Map:
-		return mapDifference(original, decoded)
-	case reflect.Func:
-		return "", !original.IsNil()
-	}
-	return "", !original.Equal(decoded)
-}
-
-func structDifference(original, decoded reflect.Value) (path string, differs bool) {
-	for i := range original.NumField() {
-		field := original.Type().Field(i)
-		if field.Tag.Get("json") == "-" || eventjson.IsMessageCache(original.Type(), field) {
-			continue
-		}
-		if path, differs := difference(original.Field(i), decoded.Field(i)); differs {
-			return "." + field.Name + path, true
-		}
-	}
-	return "", false
-}
-
-func listDifference(original, decoded reflect.Value) (path string, differs bool) {
-	if original.Len() != decoded.Len() {
-		return "", true
-	}
-	if original.Type() == reflect.TypeFor[[]byte]() {
-		return "", !bytes.Equal(original.Bytes(), decoded.Bytes())
-	}
-	for i := range original.Len() {
-		if path, differs := difference(original.Index(i), decoded.Index(i)); differs {
-			return "[]" + path, true
-		}
-	}
-	return "", false
-}
-
-func mapDifference(original, decoded reflect.Value) (path string, differs bool) {
-	if original.Len() != decoded.Len() {
-		return "", true
-	}
-	for key, value := range original.Seq2() {
-		restored := decoded.MapIndex(key)
-		if !restored.IsValid() && hasUnmarshaler(key.Type()) { // such as a time without its monotonic clock reading
-			continue
-		}
-		if path, differs := difference(value, restored); differs {
-			return "[]" + path, true
-		}
-	}
-	return "", false
-}
-
-// decodesItself reports whether t has an unmarshal method that covers all of t. A method that may be
-// promoted from an embedded field does not count, because it would restore only that field.
-func decodesItself(t reflect.Type) bool {
-	if !hasUnmarshaler(t) {
-		return false
-	}
-	if t.Kind() != reflect.Struct {
-		return true
-	}
-	for field := range t.Fields() {
-		if field.Anonymous && hasUnmarshaler(field.Type) {
-			return false
-		}
-	}
-	return true
 }

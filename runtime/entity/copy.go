@@ -1,12 +1,14 @@
 package entity
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
+	"unsafe"
 
 	"github.com/evtlog/evtlog/internal/codec/eventjson"
 )
@@ -41,6 +43,13 @@ func deepCopy[S any](state *S) (*S, error) {
 	return copied, nil
 }
 
+// clipSlices removes the spare capacity of all slices in a state that was decoded from a snapshot, which lacks
+// the elements beyond their lengths.
+func clipSlices[S any](state *S) {
+	c := copier{clipAll: true, copies: map[reference]reflect.Value{}}
+	c.detach(reflect.ValueOf(state).Elem())
+}
+
 // reference identifies a pointer, slice or map.
 type reference struct {
 	// span includes a slice's spare capacity, because append writes there.
@@ -59,7 +68,9 @@ func referenceOf(v reflect.Value) reference {
 
 // copier makes one deep copy.
 type copier struct {
-	copies map[reference]reflect.Value
+	// clipAll removes the spare capacity of every slice.
+	clipAll bool
+	copies  map[reference]reflect.Value
 	// visited lists the distinct references that lead to at least one byte.
 	visited []reference
 	// uncopied is the type of a channel or an unsafe pointer that the copy shares with the state, or nil.
@@ -143,18 +154,25 @@ func (c *copier) copyPointer(v reflect.Value, ref reference) reflect.Value {
 	return copied
 }
 
+// copySlice copies a slice up to its length. If elements remain beyond the length, the copy is clipped, so that
+// reslicing panics instead of finding zeros where a replay finds those elements. Unused capacity is kept, so
+// that append shares an array exactly when it does in a replay.
 func (c *copier) copySlice(v reflect.Value, ref reference) reflect.Value {
-	copied := reflect.MakeSlice(v.Type(), v.Len(), v.Cap())
-	c.copies[ref] = copied
-	// Apply can extend a slice into its spare capacity. References there are not copied, because
-	// deleted elements leave stale ones behind, which may overlap with the rest of the state.
-	n := v.Len()
-	if layoutOf(v.Type().Elem()).plain {
-		n = v.Cap()
+	capacity := v.Cap()
+	if c.clipAll || !isAllZero(v.Slice(v.Len(), v.Cap())) {
+		capacity = v.Len()
 	}
-	reflect.Copy(copied.Slice(0, n), v.Slice(0, n))
+	copied := reflect.MakeSlice(v.Type(), v.Len(), capacity)
+	c.copies[ref] = copied
+	reflect.Copy(copied, v)
 	c.detachElements(copied)
 	return copied
+}
+
+// isAllZero reports whether the memory of a slice's elements contains only zero bytes.
+func isAllZero(list reflect.Value) bool {
+	memory := unsafe.Slice((*byte)(list.UnsafePointer()), referredBytes(list))
+	return bytes.Count(memory, []byte{0}) == len(memory)
 }
 
 func (c *copier) copyMap(v reflect.Value, ref reference) reflect.Value {

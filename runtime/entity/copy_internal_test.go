@@ -137,10 +137,3 @@ func BenchmarkCopy(b *testing.B) {
 		})
 	}
 }
-
-func TestCopyKeepsPlainElementsBeyondTheLength(t *testing.T) {
-	undone := []int{5, 7}[:1]
-	if redone := (*mustCopy(&undone))[:2]; redone[1] != 7 {
-		t.Errorf("the extended copy is %v", redone)
-	}
-}

@@ -243,8 +243,8 @@ const (
 //   - A channel, a pointer to a field or slice element of the state, or two slices that overlap make
 //     the key's next command fail. Store an index, or use slices.Clone.
 //   - A pointer to a global variable becomes a pointer to a copy, so do not compare it with ==.
-//   - Elements beyond a slice's length are not in snapshots, and are copied only if they contain no
-//     references. Extend a slice with append instead of reslicing it.
+//     Package evtlogtest fails a test in which that changes a state.
+//   - Copies lack the elements beyond a slice's length, so reslicing to reach them panics. Use append.
 //   - Functions and fields of type error are shared by all copies, so they must not hold mutable data.
 //
 // Events are stored as JSON. A command fails if one of its events would not decode to an equal value,

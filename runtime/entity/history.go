@@ -93,6 +93,7 @@ type history[S, E any] struct {
 	durableID evtlog.ID
 	// snapshotAt is the value of count at the last snapshot.
 	snapshotAt int64
+	replayed   replayCheck[S]
 }
 
 // prepare loads the state if necessary, and rebuilds it if it contains events that have expired or
@@ -281,6 +282,7 @@ func (h *history[S, E]) read(ctx context.Context, w evtlog.Window, visit func(ev
 
 // advance adopts the state that results from the records of a successful append.
 func (h *history[S, E]) advance(state *S, records []evtlog.Record) {
+	h.checkReplay(state, records)
 	for _, record := range records {
 		h.include(record)
 	}

@@ -71,6 +71,7 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 	if s.Version != wanted {
 		return v, false
 	}
+	clipSlices(&s.State)
 	return version[S]{
 		state: &s.State, count: s.Count, first: s.First, last: s.Last,
 		endsUnnumbered: !s.BeforeUnnumbered.IsZero(), beforeUnnumbered: s.BeforeUnnumbered,

@@ -23,6 +23,8 @@ type Log interface {
 	Logger() *slog.Logger
 	// Now returns the time with which deadlines are compared.
 	Now() time.Time
+	// ReplayCheck returns the function that reports a state that differs from its replay, or nil outside tests.
+	ReplayCheck() func(error)
 	// Expire returns the age at which records are deleted, or zero if they never expire.
 	Expire() time.Duration
 	// Start starts the actor that routes calls to the entities, and registers stats as the source
