@@ -60,7 +60,7 @@ func (a access) check(call string, conn *tls.ConnectionState, authorization stri
 	if !ok {
 		return fmt.Errorf("%w: unknown archive call %s", replicaapi.ErrDenied, call)
 	}
-	if a.nodes != nil && (conn == nil || len(conn.VerifiedChains) == 0) {
+	if !a.isClient(conn) {
 		return fmt.Errorf("%w: a client certificate is required", replicaapi.ErrDenied)
 	}
 	if n == nodeAccess && a.nodes != nil && !isNode(conn, a.nodes) {
@@ -74,6 +74,11 @@ func (a access) check(call string, conn *tls.ConnectionState, authorization stri
 		return fmt.Errorf("%w: the archive cluster's admin token is missing or wrong; set EVTLOG_ARCHIVE_ADMIN_TOKEN (Config.Token in Go)", replicaapi.ErrDenied)
 	}
 	return nil
+}
+
+// isClient reports whether the caller has clientAccess, which everyone has without TLS.
+func (a access) isClient(conn *tls.ConnectionState) bool {
+	return a.nodes == nil || conn != nil && len(conn.VerifiedChains) > 0
 }
 
 // hasToken compares an Authorization header with a token in constant time.

@@ -40,11 +40,12 @@ func (s *Server) listenForProbes() (*listener, error) {
 	if httpio.IsLoopback(socket.Addr().String()) {
 		handler = httpio.LoopbackOnly(handler, "set health.listen to a non-loopback address to accept other host names")
 	}
-	return s.serve(socket, handler, nil), nil
+	return s.serve(socket, handler, nil, nil), nil
 }
 
 // serve starts serving handler on socket in the background. It uses TLS unless tlsConfig is nil.
-func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls.Config) *listener {
+// authenticated is passed to [httpio.LimitAnonymous].
+func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls.Config, authenticated func(*http.Request) bool) *listener {
 	l := &listener{
 		address: socket.Addr().String(),
 		server: &http.Server{
@@ -56,6 +57,7 @@ func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls
 		},
 		done: make(chan struct{}),
 	}
+	socket = httpio.LimitAnonymous(l.server, socket, authenticated)
 	serve := l.server.Serve
 	if tlsConfig != nil {
 		serve = func(socket net.Listener) error { return l.server.ServeTLS(socket, "", "") }
@@ -91,7 +93,7 @@ type probes struct {
 
 func (p *probes) serve(rt *runtime.Runtime) {
 	p.registry.MustRegister(metrics.New(rt))
-	p.metrics = promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{})
+	p.metrics = httpio.LimitConcurrency(promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{}))
 	p.rt.Store(rt)
 }
 

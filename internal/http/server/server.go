@@ -114,7 +114,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 			return errors.Join(err, port.Close())
 		}
 	}
-	s.public = s.serve(port, s.protect(routes), s.secrets.tlsConfig())
+	s.public = s.serve(port, s.protect(routes), s.secrets.tlsConfig(), s.secrets.isAuthenticated)
 	if s.directory != nil {
 		s.admin.ServeSocket()
 	}

@@ -220,6 +220,16 @@ func (s *secrets) requireReadAll(page http.Handler) http.Handler {
 	})
 }
 
+// isAuthenticated reports whether the request has any valid token, or the server uses no tokens.
+func (s *secrets) isAuthenticated(r *http.Request) bool {
+	tokens := s.tokens.Load()
+	if tokens == nil {
+		return true
+	}
+	_, known := tokens.find(r)
+	return known
+}
+
 // isAdmin reports whether the request has an admin token, or the server uses no tokens.
 func (s *secrets) isAdmin(r *http.Request) bool {
 	tokens := s.tokens.Load()
