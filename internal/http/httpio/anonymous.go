@@ -21,7 +21,7 @@ const (
 	// during its handshake. Further connections wait in the kernel's backlog.
 	anonymousGrace = time.Second
 	// maxLarge limits the anonymous connections that have sent more than largeBytes, which is enough for a TLS
-	// handshake and ordinary headers. Parsed headers can take ten times their size.
+	// handshake and ordinary headers. Parsed headers can take twenty times their size.
 	maxLarge   = 64
 	largeBytes = 8 << 10
 	// maxMultiplexed limits the HTTP/2 requests on anonymous connections, because a few bytes start such a request.
