@@ -185,7 +185,7 @@ func (s *followedStream) readPage(ctx context.Context, signal redislog.Watched) 
 // accepts reports whether page, which was read from s.top (inclusive), contains exactly the next
 // records of the log.
 func (s *followedStream) accepts(ctx context.Context, page []evtlog.Record, state redislog.State) (bool, error) {
-	if !s.continuesIn(state) {
+	if !s.continuesIn(state) || s.top.Less(state.ArchiveOnly()) {
 		return false, nil
 	}
 	if state.Settings.Commit && slices.ContainsFunc(page, logreader.TooLargeToArchive) {

@@ -270,6 +270,27 @@ func TestLiveReaderBuffersTheFirstRecordsOfAStream(t *testing.T) {
 	}
 }
 
+func TestLiveReaderDoesNotBufferAPageWithADeletedRecord(t *testing.T) {
+	t.Parallel()
+	srv, rt, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit})
+	s := &followedStream{liveStream: newLiveStream(new(liveBudget)), redis: log.redis, copies: &rt.copies}
+	first, deleted, last := appendOne(t, log), appendOne(t, log), appendOne(t, log)
+	var state redislog.State
+	wait.For(t, "the watermark is published", func() bool {
+		state, _ = log.redis.State(t.Context())
+		return state.Published == last
+	})
+	state.Published = first
+	s.restartAt(first, state, 0)
+	srv.Do("XDEL", log.name.Key(), deleted.Entry())
+	if err := s.read(t.Context(), redislog.Watched{Committed: true, After: last.Entry()}); err != nil {
+		t.Fatal(err)
+	}
+	if s.base != last {
+		t.Errorf("the buffer claims all records after %q, want after %q", s.base, last)
+	}
+}
+
 func TestFollowerAheadOfTheBufferReadsTheLogOnlyAfterAResetOrFailure(t *testing.T) {
 	t.Parallel()
 	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit})

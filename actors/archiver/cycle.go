@@ -3,7 +3,6 @@ package archiver
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/internal/trimming"
@@ -196,7 +195,8 @@ func (w *worker) tryCycle(ctx context.Context, force bool) (more bool, err error
 		w.appendCount.Store(0)
 		w.cfg.OnPublish()
 	}
-	if err := w.reportRemovals(ctx); err != nil {
+	restoreRequests, err := w.acceptRemovals(ctx)
+	if err != nil {
 		return false, err
 	}
 	err = w.trim(ctx, evtid.Earlier(through, w.state.Published))
@@ -204,7 +204,10 @@ func (w *worker) tryCycle(ctx context.Context, force bool) (more bool, err error
 	if !more { // while trimming is behind, a full cycle stays full and archives only one batch
 		w.cycle.bytes = 0
 	}
-	return more, err
+	if err != nil {
+		return more, err
+	}
+	return more, w.restorePending(ctx, restoreRequests)
 }
 
 // findTrimPoint returns the results of [trimming.Finder.Find], which it caches during a backlog.
@@ -229,24 +232,6 @@ func (w *worker) sync(ctx context.Context) error {
 		return err
 	}
 	w.state, w.inSync = state, true
-	return nil
-}
-
-// reportRemovals reports the records that other Redis clients have removed. It must directly precede
-// the trim, which destroys the evidence of their IDs.
-func (w *worker) reportRemovals(ctx context.Context) error {
-	removed, err := w.log.AcceptRemovals(ctx, w.state)
-	if err != nil {
-		return restartIfOutdated(err)
-	}
-	if removed.Empty() {
-		return nil
-	}
-	w.NotifyCatchUp()
-	w.reportLost(notice.Lost{
-		Stream: w.cfg.Stream, After: removed.After, To: removed.To, Uncertain: true,
-		Reason: fmt.Sprintf("another Redis client removed %d records, possibly before they were archived or delivered; use evtlog's retention instead of MAXLEN, XTRIM, XDEL, XDELEX and XACKDEL", removed.Entries),
-	})
 	return nil
 }
 

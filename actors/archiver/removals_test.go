@@ -129,8 +129,8 @@ func TestForeignTrimDoesNotRewindUpToDateGroup(t *testing.T) {
 	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 {
 		t.Errorf("the group was moved back: %+v", w.events)
 	}
-	if lost := events[notice.Lost](w); len(lost) != 1 || lost[0].Group != "" || lost[0].To != id(401).Prev() || !lost[0].Uncertain {
-		t.Errorf("reported %+v; want one uncertain report of 400 records", lost)
+	if lost := events[notice.Lost](w); len(lost) > 0 {
+		t.Errorf("reported %+v; want no report about archived records", lost)
 	}
 	if n := w.newCountingGroup("new").missed(); n > 0 {
 		t.Errorf("a new group missed %d records", n)
@@ -311,5 +311,45 @@ func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	w.must(a.fullCycle(t.Context()))
 	if lost := events[notice.Lost](w); len(lost) > 0 {
 		t.Errorf("reported %+v", lost)
+	}
+}
+
+// MAXLEN removes ten archived and five unarchived records, which are all pending.
+func TestOnlyUnarchivedRecordsAreLostToMaxLen(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.newCountingGroup("g")
+	w.append(10)
+	w.cycleOnce(Config{}, nil)
+	w.append(5)
+	w.server.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", feed.Key(), ">")
+	w.produce(25, "25")
+	w.cycleOnce(Config{}, nil)
+	pending, err := w.log.Group("g").PeekPending(t.Context(), redislog.Span{To: evtid.Max}, 100)
+	w.must(err)
+	if len(pending) != 10 || slices.ContainsFunc(pending, func(e redislog.PeekedEntry) bool { return e.Missing }) {
+		t.Errorf("pending: %+v; want the ten archived records", pending)
+	}
+	lost := events[notice.Lost](w)
+	if len(lost) != 2 || lost[0].After != id(10) || lost[1].Group != "g" || lost[1].After != id(11).Prev() || lost[1].To != id(15) {
+		t.Errorf("reported %+v; want records 11 to 15, for the stream and for the group", lost)
+	}
+}
+
+func TestGroupCatchesUpWithAProducerThatKeepsTrimming(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	g := w.newCountingGroup("g")
+	w.append(100)
+	w.cycleOnce(Config{}, nil)
+	filler := trimming.Filler{Log: w.log, Stream: feed, Archive: w.arch}
+	for range 5 {
+		w.produce(1, "50")
+		_, _, err := filler.FillOnce(t.Context())
+		w.must(err)
+		g.read(1000)
+	}
+	if len(g.got) != w.appended {
+		t.Errorf("the group received %d records, want %d", len(g.got), w.appended)
 	}
 }

@@ -120,6 +120,7 @@ func (m *member) claimIdle() error {
 		return err
 	}
 	m.claims.claimed(len(claimed) + len(deleted))
+	m.rescanMissing()
 	m.reportDeleted(pendingIDs(deleted))
 	claimed = m.scheduler.newlyClaimed(claimed)
 	taken := 0

@@ -35,5 +35,6 @@
 // A handler that hangs blocks only its own record, or its own key in an ordered group. A record
 // that crashes the process is eventually dead-lettered without taking its neighbours with it.
 //
-// A pending record that another Redis client trims is reported as [notice.Lost].
+// A record that another Redis client removes is still delivered if it was archived. Otherwise it is
+// reported as [notice.Lost].
 package streamconsumer

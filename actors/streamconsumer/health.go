@@ -22,6 +22,7 @@ const (
 	causeLagging                 // no process fills its catch-up stream
 	causeSuspects                // it holds back records that may have crashed a process
 	causeUnarchived              // the records that it has read wait for the archive
+	causeMissing                 // no process restores the pending records that another Redis client has removed
 	causes
 )
 

@@ -183,6 +183,12 @@ func (m orderedScheduler) obstacle(e redislog.PeekedEntry) error {
 		return fmt.Errorf("ordered group %s is waiting for record %s, which consumer %s read without Ordered; stop that consumer, so that its records can be claimed after %s",
 			m.cfg.Group, e.ID, e.Member, m.cfg.MinIdle)
 	}
+	if e.Missing && e.Raw == "" {
+		restorable := m.requestRestore()
+		if !restorable.Less(e.ID) {
+			return m.missingError(e.ID)
+		}
+	}
 	return nil
 }
 

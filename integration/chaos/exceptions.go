@@ -89,7 +89,7 @@ func (f *facts) appendedBelowLost(r record, read entry) bool {
 	return read.Ended < later.Began && f.mayBeLost(earlier)
 }
 
-// The guarantees exclude records that another Redis client trims, so plans with Commit do not have
+// The guarantees exclude unarchived records that another Redis client trims, so plans with Commit do not have
 // that fault. The following functions limit the exclusion to those who still needed such a record.
 
 // trims reports whether the fault e is a trim by another Redis client that covers an ID.
@@ -100,11 +100,13 @@ func (f *facts) trimmedBefore(at id, call entry) bool {
 	return f.allowedBy(func(fault entry) bool { return fault.trims(at) && f.soonAfter(fault, call) })
 }
 
-// trimmedUnfinished reports whether another Redis client trimmed a record that a group had not finished.
+// trimmedUnfinished reports whether another Redis client trimmed a record that a group had not finished,
+// possibly before the published watermark had reached the record.
 func (f *facts) trimmedUnfinished(at id, group string) bool {
 	return f.allowedBy(func(fault entry) bool {
 		position, _ := f.positionBefore(group, fault.Began)
-		return fault.trims(at) && !position.covers(at)
+		published := slices.ContainsFunc(f.marks, func(m entry) bool { return m.Ended < fault.Began && !m.To.Less(at) })
+		return fault.trims(at) && !position.covers(at) && !published
 	})
 }
 

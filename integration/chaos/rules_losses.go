@@ -122,7 +122,7 @@ func reportsAreTrue(f *facts) (found []violation) {
 			continue
 		}
 		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool {
-			lostToGroup := l.Group != "" && f.trimmedUnfinished(r.ID, l.Group) // even if the record is archived
+			lostToGroup := l.Group != "" && f.trimmedUnfinished(r.ID, l.Group) // even if the record was being archived
 			return l.Uncertain || lostToGroup || f.lostWhileArchiving(r, l)
 		})
 		if len(there) > 0 {

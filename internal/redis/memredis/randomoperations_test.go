@@ -299,7 +299,17 @@ func (w *workload) acceptForeignTrim() {
 	w.consume()
 	through := w.pendingEntry().ID
 	w.do("XTRIM", w.log.Stream().Key(), "MINID", through.Next().Entry())
+	if w.oneIn(2) {
+		w.client.ArchivedLog(w.log.Stream()).Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{}, w.count())
+	}
 	w.log.AcceptRemovals(w.ctx, w.state())
+	w.log.RequestRestore(w.ctx)
+	w.log.RestorePending(w.ctx, redislog.PendingRestore{
+		In: w.state(), Requests: 1, OnLost: func(redislog.SkippedGroup) {},
+		Fetch: func(_ context.Context, id evtid.ID) (evtlog.Record, bool, error) {
+			return evtlog.Record{ID: id}, !w.oneIn(4), nil
+		},
+	})
 	w.log.EpochInfo(w.ctx)
 }
 

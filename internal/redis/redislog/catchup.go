@@ -77,7 +77,7 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 	if len(groups) == 0 {
 		return nil, nil
 	}
-	cmds := []command{{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, {"GET", ErasuresKey(l.stream)}, {"SMEMBERS", DelaysKey(l.stream)}}
+	cmds := []command{{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, {"GET", ErasuresKey(l.stream)}, {"SMEMBERS", DelaysKey(l.stream)}, {"HGET", RemovedKey(l.stream), "fill_to"}}
 	for _, g := range groups {
 		cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}, command{"XINFO", "STREAM", l.stream.CatchUpStream(g.Name)})
 	}
@@ -92,12 +92,19 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 	if err != nil {
 		return nil, err
 	}
+	if entry, ok := replies[3].([]byte); ok { // see cover.lua
+		fillTo, err := idAtOrBelow(string(entry))
+		if err != nil {
+			return nil, err
+		}
+		trimmed = evtid.Later(trimmed, fillTo)
+	}
 	erasures, _ := replies[1].([]byte)
 	elements, _ := redis.Strings(replies[2], nil)
 	delays := delaysOf(elements)
 	for i, info := range groups {
 		g := LaggingGroup{Group: info.Name, Trimmed: trimmed, Delay: delays[info.Name], erasures: string(erasures)}
-		if err := g.read(replies[2*i+3], replies[2*i+4]); err != nil {
+		if err := g.read(replies[2*i+4], replies[2*i+5]); err != nil {
 			return nil, err
 		}
 		if g.newest != "" {

@@ -69,7 +69,9 @@ func (l *Log) End(ctx context.Context) (last evtid.ID, state State, err error) {
 
 // ArchiveOnly returns the ID up to which records must be read from the archive. Entries that Redis
 // still has in that range may be incomplete, or may never have been archived.
-func (s State) ArchiveOnly() evtid.ID { return evtid.Earlier(s.Trimmed, s.Published) }
+func (s State) ArchiveOnly() evtid.ID {
+	return evtid.Earlier(evtid.Later(s.Trimmed, s.Deleted), s.Published)
+}
 
 // trailingCheck is the epoch check at the end of a pipeline.
 type trailingCheck struct {
@@ -80,6 +82,9 @@ type trailingCheck struct {
 }
 
 func (c *trailingCheck) command() command {
+	if c.log.watchesRemovals() {
+		return append(c.log.stateCommand(), "deleted")
+	}
 	if c.log.archived {
 		return c.log.stateCommand()
 	}

@@ -27,6 +27,8 @@ const DefaultURL = redisconn.DefaultURL
 type Client struct {
 	conns *redisconn.Client
 	clock *testclock.Clock
+	// private is true if no other program can reach the server.
+	private bool
 }
 
 // Open connects to Redis, and checks the server's version and the wire format that is recorded in
@@ -40,7 +42,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{conns: conns, clock: testclock.From(ctx)}
+	c := &Client{conns: conns, clock: testclock.From(ctx), private: cfg.URL == InProcessURL}
 	if err := c.with(ctx, keyspace.VersionKey, "open", (*session).checkFormat); err != nil {
 		_ = c.Close()
 		return nil, err

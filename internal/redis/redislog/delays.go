@@ -109,7 +109,7 @@ func scanDue(in *redisconn.Scanner, dst []Entry, catchUp string) (entries []Entr
 // ReadDue is [GroupReader.ReadNew] for a delayed group. It reads only entries that are due, and never
 // waits. No read may be outstanding.
 func (g *GroupReader) ReadDue(count int, delay time.Duration) (entries []Entry, next NextDue, err error) {
-	if err := g.sendRead(eval(dueScript, []string{g.live, g.catchUp}, g.group, g.consumer, millis(delay), count), 0); err != nil {
+	if err := g.sendRead(eval(dueScript, []string{g.live, g.catchUp}, g.group, g.consumer, millis(delay), count), sentRead{protected: g.protect != nil}); err != nil {
 		return nil, next, err
 	}
 	entries, err = g.receive(func(in *redisconn.Scanner) { g.entries, next = scanDue(in, g.entries[:0], g.catchUp) })
@@ -120,7 +120,7 @@ func (g *GroupReader) ReadDue(count int, delay time.Duration) (entries []Entry, 
 // is one. It does not deliver the entry. No read may be outstanding.
 func (g *GroupReader) AwaitEntry(next NextDue, block time.Duration) (exists bool, err error) {
 	cmd := command{"XREAD", "BLOCK", millis(block), "COUNT", 1, "STREAMS", g.live, g.catchUp, next.live, next.catchUp}
-	if err := g.sendRead(cmd, block); err != nil {
+	if err := g.sendRead(cmd, sentRead{block: block}); err != nil {
 		return false, err
 	}
 	entries, err := g.Receive()
@@ -130,7 +130,7 @@ func (g *GroupReader) AwaitEntry(next NextDue, block time.Duration) (exists bool
 // Heartbeat shows the member as active in both streams, as a read would. No read may be outstanding.
 func (g *GroupReader) Heartbeat() error {
 	// No pending entry is above these positions.
-	if err := g.send(1, 0, g.live, g.catchUp, laggingPosition, laggingPosition); err != nil {
+	if err := g.sendRead(g.readCommand(1, 0, g.live, g.catchUp, laggingPosition, laggingPosition), sentRead{}); err != nil {
 		return err
 	}
 	_, err := g.Receive()

@@ -24,9 +24,9 @@ import (
 const MarkerGroup = "evtlog:epoch"
 
 var (
-	stateScript            = script("epoch", "state")
+	stateScript            = script("epoch", "removed", "state")
 	beginEpochScript       = script("epoch", "begin_epoch", "state")
-	publishWatermarkScript = checkedScript("windows", "publish_watermark")
+	publishWatermarkScript = checkedScript("deliveries", "shared", "removed", "cover", "windows", "publish_watermark")
 )
 
 // Phase says what is known about a stream's data in Redis.
@@ -64,6 +64,9 @@ type State struct {
 	Exists bool
 	// Published is the published watermark, and Trimmed is the trim mark.
 	Published, Trimmed evtid.ID
+	// Deleted is the newest ID that another Redis client may have deleted with XDEL since the last
+	// [Log.AcceptRemovals]. Only reads of records set it.
+	Deleted evtid.ID
 	// RolledBack was the archive's watermark when Redis was last found to have diverged.
 	RolledBack evtid.ID
 	// KeysMissing, if not zero, is the ID up to which idempotency keys still have to be restored from the
@@ -112,8 +115,8 @@ func stateOf(reply any, err error) (State, error) {
 		return State{}, err
 	}
 	var s State
-	var keysMissing, published, trimmed, rolledBack string
-	err = scan(reply, &keysMissing, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack,
+	var keysMissing, published, trimmed, rolledBack, deleted string
+	err = scan(reply, &keysMissing, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack, &deleted,
 		&s.Settings.Archive, &s.Settings.Commit, (*int64)(&s.Settings.Window))
 	if err != nil {
 		return State{}, err
@@ -129,6 +132,10 @@ func stateOf(reply any, err error) (State, error) {
 		return State{}, err
 	}
 	s.KeysMissing, err = idAtOrBelow(keysMissing)
+	if err != nil {
+		return State{}, err
+	}
+	s.Deleted, err = idAtOrBelow(deleted)
 	if err != nil {
 		return State{}, err
 	}

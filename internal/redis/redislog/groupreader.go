@@ -29,6 +29,10 @@ type GroupReader struct {
 	// in the live stream.
 	newestCatchUpID evtid.ID
 
+	// protect is [Log.protectCommand], or nil. scriptLoaded is true if its hash suffices.
+	protect      command
+	scriptLoaded bool
+
 	acks          ackQueue
 	reads         []sentRead
 	entries       []Entry // of the last reply
@@ -39,6 +43,8 @@ type GroupReader struct {
 type sentRead struct {
 	acks  ackQueue // sent before the read
 	block time.Duration
+	// protected is true if GroupReader.protect was sent between the acknowledgements and the read.
+	protected bool
 }
 
 // NewReader dials the connection. The group need not exist yet; reads then
@@ -52,7 +58,11 @@ func (g *Group) NewReader(ctx context.Context, consumer string) (*GroupReader, e
 	if err != nil {
 		return nil, err
 	}
-	return &GroupReader{log: g.log, conn: conn, live: g.log.stream.Key(), catchUp: g.log.stream.CatchUpStream(g.name), group: g.name, consumer: consumer}, nil
+	reader := &GroupReader{log: g.log, conn: conn, live: g.log.stream.Key(), catchUp: g.log.stream.CatchUpStream(g.name), group: g.name, consumer: consumer}
+	if g.log.watchesRemovals() {
+		reader.protect = g.log.protectCommand(g.name)
+	}
+	return reader, nil
 }
 
 // ReadNew reads up to count new entries of the group. If it has no new entries, ReadNew
@@ -71,23 +81,48 @@ func (g *GroupReader) ReadNew(count int, block time.Duration) ([]Entry, error) {
 // the last may block. The entries' idle time starts when Redis delivers them, not when Receive
 // returns.
 func (g *GroupReader) Send(count int, block time.Duration) error {
-	return g.send(count, max(block, 0), g.live, g.catchUp, ">", ">")
+	return g.sendRead(g.readCommand(count, block, g.live, g.catchUp, ">", ">"), sentRead{block: max(block, 0), protected: g.protect != nil})
 }
 
-// send sends the queued acknowledgements and a read. streams are its keys and their positions.
-func (g *GroupReader) send(count int, block time.Duration, streams ...any) error {
+// readCommand returns an XREADGROUP. streams are its keys and their positions.
+func (g *GroupReader) readCommand(count int, block time.Duration, streams ...any) command {
 	cmd := append(make(command, 0, 13), "XREADGROUP", "GROUP", g.group, g.consumer)
 	if block >= time.Millisecond {
 		cmd = append(cmd, "BLOCK", millis(block))
 	}
-	return g.sendRead(append(append(cmd, "COUNT", count, "STREAMS"), streams...), block)
+	return append(append(cmd, "COUNT", count, "STREAMS"), streams...)
 }
 
-// sendRead sends the queued acknowledgements and a command that may wait as long as block.
-func (g *GroupReader) sendRead(cmd command, block time.Duration) error {
-	g.reads = append(g.reads, sentRead{acks: g.sendAcks(), block: block})
+// sendRead sends the queued acknowledgements and the command of a read.
+func (g *GroupReader) sendRead(cmd command, read sentRead) error {
+	read.acks = g.sendAcks()
+	g.reads = append(g.reads, read)
+	if read.protected {
+		g.sendProtection()
+	}
 	g.conn.send(cmd)
 	return g.conn.Flush()
+}
+
+func (g *GroupReader) sendProtection() {
+	if g.scriptLoaded {
+		_ = protectScript.SendHash(g.conn.Conn, g.protect[1:]...) // Flush reports any error
+		return
+	}
+	g.conn.send(g.protect)
+	g.scriptLoaded = true
+}
+
+func (g *GroupReader) receiveProtection(read sentRead) error {
+	if !read.protected {
+		return nil
+	}
+	_, err := g.conn.Receive()
+	if isNoScript(err) { // after SCRIPT FLUSH
+		g.scriptLoaded = false
+		return nil
+	}
+	return err
 }
 
 // ReadPending redelivers up to count of this member's pending entries with IDs above after, from
@@ -104,7 +139,7 @@ func (g *GroupReader) ReadPending(catchUp bool, after evtid.ID, count int) ([]En
 	if catchUp {
 		key = g.catchUp
 	}
-	if err := g.send(count, 0, key, from); err != nil {
+	if err := g.sendRead(g.readCommand(count, 0, key, from), sentRead{}); err != nil {
 		return nil, err
 	}
 	return g.Receive()
@@ -134,9 +169,13 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 	g.reads = append(g.reads[:0], g.reads[1:]...)
 	g.acks.recycle(read.acks)
 	clear(g.entries) // so that the old records can be collected
+	protectErr := g.receiveProtection(read)
 	err := g.conn.Scan(scan)
 	if err != nil {
 		return nil, err
+	}
+	if protectErr != nil {
+		return nil, g.conn.Fail(protectErr)
 	}
 	if len(g.entries) == 0 {
 		return nil, nil

@@ -211,8 +211,8 @@ type ClaimCursor struct {
 
 // ClaimIdle transfers entries that have been idle for minIdle to member, up to count from each of
 // the group's two streams, without counting a delivery. deleted lists pending entries whose bodies
-// another client has removed. Redis drops them from the pending list, so the caller must report
-// them now.
+// another client has removed before they were archived. Redis drops them from the pending list, so the
+// caller must report them now.
 func (g *Group) ClaimIdle(ctx context.Context, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
 	claim := func(key, from string) command {
 		if from == "" || from == "0-0" {
@@ -221,10 +221,15 @@ func (g *Group) ClaimIdle(ctx context.Context, member string, minIdle time.Durat
 		return command{"XAUTOCLAIM", key, g.name, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
 	}
 	err = g.log.with(ctx, "claim "+g.name+"/"+member, func(s *session) error {
-		replies, err := s.pipelineAll(claim(g.log.stream.CatchUpStream(g.name), cursor.catchUp), claim(g.log.stream.Key(), cursor.live))
+		cmds := []command{claim(g.log.stream.CatchUpStream(g.name), cursor.catchUp), claim(g.log.stream.Key(), cursor.live)}
+		if g.log.watchesRemovals() {
+			cmds = slices.Insert(cmds, 0, g.log.protectCommand(g.name))
+		}
+		replies, err := s.pipelineAll(cmds...)
 		if err != nil {
 			return err
 		}
+		replies = replies[len(replies)-2:]
 		for i, at := range []*string{&cursor.catchUp, &cursor.live} {
 			taken, gone, err := claimedOf(replies[i], at, i == 0)
 			if err != nil {

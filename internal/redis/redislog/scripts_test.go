@@ -153,11 +153,11 @@ func TestRemovalsScript(t *testing.T) {
 	t.Parallel()
 	const trim, call = "; XTRIM S MAXLEN 2", `"" 3 S:late: ""`
 	runScripts(t, removalsScript, []string{"S", "S:trimmed", "S:archived", "S:lastids", "S:epoch"}, []scriptTest{
-		{"evtlog's own trim", "FILL 1 6; GROUP g 4; HSET S:removed own 4" + trim, call, `[0 0 "0" "0"]`, "S 5 6 · g at 4 · late at 0"},
-		{"a group that has passed stays", "FILL 1 6; GROUP g 5" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at 5 · late at 0"},
-		{"a group that is behind lags", "FILL 1 6; GROUP g 0; READ g m 1" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at end · late 1 at 1 pending 1:m"},
-		{"only unarchived records were unread", "FILL 1 6; GROUP g 3" + trim, call, `[0 4 "0" "4-4194303"]`, "S 5 6 · g at 3 · late at 0"},
-		{"a deletion in the middle", "FILL 1 3; GROUP g 1; XDEL S 2-0", call, `[0 1 "0" "2"]`, "S 1 3 · g at end · late at 1"},
+		{"evtlog's own trim", "FILL 1 6; GROUP g 4; HSET S:removed own 4" + trim, call, `[0 0 "0" "0" 0]`, "S 5 6 · g at 4 · late at 0"},
+		{"a group that has passed stays", "FILL 1 6; GROUP g 5" + trim, call, `[0 4 "3" "4-4194303" 0]`, "S 5 6 · g at 5 · late at 0"},
+		{"a group that is behind lags", "FILL 1 6; GROUP g 0; READ g m 1" + trim, call, `[0 4 "3" "4-4194303" "1"]`, "S 5 6 · g at end · late 1 at 1 pending 1:m"},
+		{"only unarchived records were unread", "FILL 1 6; GROUP g 3" + trim, call, `[0 4 "3" "4-4194303" 0]`, "S 5 6 · g at 3 · late at 0"},
+		{"a deletion in the middle", "FILL 1 3; GROUP g 1; XDEL S 2-0", call, `[0 1 "3" "2" 0]`, "S 1 3 · g at end · late at 1"},
 	})
 }
 

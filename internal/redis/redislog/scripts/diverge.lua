@@ -11,7 +11,10 @@ if (redis.call('GET', KEYS[2]) or '') ~= ARGV[1] then return NOT_READY end
 redis.call('HSET', epoch_key, 'epoch', ARGV[4], 'phase', 'diverged', 'rolled_back', archived)
 
 -- The stream may be a new one, so the count of its removals starts again (see removals.go).
-if ARGV[7] == '0' then count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live)))) end
+if ARGV[7] == '0' then
+  count_removed('others', uncounted(to_map(redis.call('XINFO', 'STREAM', live))))
+  redis.call('HDEL', removed_key(), 'lost_after', 'fill_to')
+end
 
 -- Compare first, because on an empty stream XSETID would even lower the last ID.
 if less(last_id(live), archived) then redis.call('XSETID', live, archived) end

@@ -7,8 +7,13 @@
 local undo, previous_id, id = KEYS[4], ARGV[3], ARGV[4]
 local published = redis.call('GET', KEYS[2]) or ''
 if published ~= ARGV[1] then return NOT_READY end
-ignore_memory_limit()
 if ARGV[2] ~= published then
+  -- Once the watermark has advanced, nothing else shows that a removal came before the archiving.
+  local info = to_map(redis.call('XINFO', 'STREAM', KEYS[1]))
+  if uncounted(info) > 0 and less(previous_id, removed_through(info)) then
+    local after = redis.call('HGET', removed_key(), 'lost_after') or previous_id
+    redis.call('HSET', removed_key(), 'lost_after', after)
+  end
   for _, entry in ipairs(redis.call('XRANGE', undo, '(' .. previous_id, id)) do start_windows(entry[2]) end
   redis.call('SET', KEYS[2], ARGV[2])
   redis.pcall('XADD', KEYS[3], 'MAXLEN', 1, id, 'w', '') -- rejected if it is there already

@@ -149,15 +149,16 @@ local function remove_finished(catchup, group)
 end
 
 -- move_pending moves up to n entries that are pending at or below an ID to the catch-up
--- stream, with owner, idle time and delivery count. It returns how many it moved.
-local function move_pending(live, catchup, group, through, n)
+-- stream, with owner, idle time and delivery count. It returns how many it moved. The optional table
+-- bodies replaces the bodies of some entries.
+local function move_pending(live, catchup, group, through, n, bodies)
   local moved = 0
   for _, p in ipairs(redis.call('XPENDING', live, group, '-', through, n)) do
     local id, owner, idle = unpack(p)
     if idle < 0 then idle = 1000000000000 end -- XNACK has released it: any member may take it at once
     local entry = redis.call('XRANGE', live, id, id)[1]
     -- A body that was deleted, or has too many fields for unpack, is replaced by a placeholder.
-    local body = entry and #entry[2] < 7900 and entry[2] or {'id', 'gone'}
+    local body = bodies and bodies[id] or entry and #entry[2] < 7900 and entry[2] or {'id', 'gone'}
     if type(redis.pcall('XADD', catchup, id, unpack(body))) == 'string' then
       redis.call('XCLAIM', catchup, group, owner, 0, id, 'IDLE', idle, 'RETRYCOUNT', deliveries_of(p), 'FORCE', 'JUSTID')
       redis.call('XACK', live, group, id)

@@ -1,0 +1,115 @@
+package redislog
+
+import (
+	"context"
+	"errors"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// restoreBytes limits the records that one script restores.
+const restoreBytes = 4 << 20
+
+var errErasedMeanwhile = errors.New("records were erased during the restore")
+
+// RequestRestore asks the archiver to call [Log.RestorePending] in its next cycle.
+func (l *Log) RequestRestore(ctx context.Context) error { return l.addRestoreRequests(ctx, 1) }
+
+func (l *Log) addRestoreRequests(ctx context.Context, n int64) error {
+	return l.exec(ctx, "request pending records of", l.evalReady(requestRestoreScript, []string{l.stream.Key()}, n), nil)
+}
+
+// PendingRestore contains the arguments of [Log.RestorePending].
+type PendingRestore struct {
+	// In must be ready. Entries above its watermark are left to the consumers.
+	In State
+	// Requests is [Removals.RestoreRequests].
+	Requests int64
+	// Fetch reads one record from the archive.
+	Fetch func(ctx context.Context, id evtid.ID) (r evtlog.Record, found bool, err error)
+	// OnLost is called after pending entries were acknowledged because the archive lacks them.
+	OnLost func(SkippedGroup)
+}
+
+// RestorePending copies archived records into the pending entries whose bodies another Redis client has
+// removed. The entries keep their owners and delivery counts. If the call fails or an erasure
+// interrupts it, the requests remain for the next call.
+func (l *Log) RestorePending(ctx context.Context, r PendingRestore) error {
+	groups, err := l.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	for _, g := range groups {
+		if !g.HasCatchUp || g.Pending == 0 {
+			continue
+		}
+		err := l.restoreGroup(ctx, g, r)
+		if errors.Is(err, errErasedMeanwhile) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return l.addRestoreRequests(ctx, -r.Requests)
+}
+
+func (l *Log) restoreGroup(ctx context.Context, g GroupInfo, r PendingRestore) (err error) {
+	var missing []evtid.ID
+	for page, err := range l.AllPending(ctx, g, maxCount) {
+		if err != nil {
+			return err
+		}
+		for _, e := range page {
+			if e.Missing && !r.In.Published.Less(e.ID) {
+				missing = append(missing, e.ID)
+			}
+		}
+	}
+	for len(missing) > 0 {
+		missing, err = l.Group(g.Name).restoreOldest(ctx, missing, r)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreOldest restores about restoreBytes of the sorted ids, and returns the others.
+func (g *Group) restoreOldest(ctx context.Context, ids []evtid.ID, r PendingRestore) (rest []evtid.ID, err error) {
+	erasures, err := g.log.Erasures(ctx)
+	if err != nil {
+		return nil, err
+	}
+	args := []any{g.name, erasures}
+	for size := 0; len(ids) > 0 && size < restoreBytes; ids = ids[1:] {
+		record, found, err := r.Fetch(ctx, ids[0])
+		if err != nil {
+			return nil, err
+		}
+		var body []any
+		if found {
+			body = originalBody(record)
+		}
+		args = append(append(args, ids[0].Entry(), len(body)), body...)
+		size += evtlog.Size(record.Fields)
+	}
+	keys := append(g.log.memberKeys(g.name), g.log.stream.CatchUpStream(""), ErasuresKey(g.log.stream))
+	var done bool
+	var acknowledged any
+	err = g.log.exec(ctx, "restore pending records of "+g.name, g.log.evalIn(r.In, restorePendingScript, keys, args...), func(reply any) error {
+		return scan(reply, &done, &acknowledged)
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !done {
+		return nil, errErasedMeanwhile
+	}
+	lost, err := entriesOf(acknowledged, false)
+	if n := len(lost); n > 0 {
+		r.OnLost(SkippedGroup{Group: g.name, Span: Span{After: lost[0].ID.Prev(), To: lost[n-1].ID}, Pending: n})
+	}
+	return ids, err
+}
