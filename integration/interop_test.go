@@ -339,16 +339,18 @@ func startObservedStream(t *testing.T, srv *redistest.Server, hot int64) (*runti
 	}
 }
 
-// A group with only foreign consumers behaves as in EchoMQ, and skips records that are trimmed
-// before it reads them. evtlog reports each skipped range once.
-func TestLaggingForeignGroupSkipsTrimmedRecords(t *testing.T) {
+// A group with only foreign consumers cannot read the archive, so trimming waits for it.
+func TestLaggingForeignGroupReceivesEveryRecord(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	log, events := startObservedStream(t, srv, 20)
 	dialRawClient(t, srv.Addr).must(t, "XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
-	ids := appendN(t, log, 300)
+	appendN(t, log, 300)
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
+	}
+	if n := srv.Do("XLEN", key); n != ":300" {
+		t.Fatalf("Redis has %s records, want 300", n)
 	}
 	l := newRecorder()
 	stop := startForeignConsumer(t, srv, "late", "theirs", time.Second, func(e foreignEntry) { l.note(l.theirs, e.id) })
@@ -356,19 +358,13 @@ func TestLaggingForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	wait.For(t, "theirs has handled what is in Redis", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.theirs) == 20
+		return len(l.theirs) == 300
 	})
-	last := evtid.ID{}
+	wait.For(t, "the trim", func() bool { return srv.Do("XLEN", key) == ":20" })
 	for _, e := range events() {
 		if lost, ok := e.(notice.Lost); ok {
-			if lost.Group != "late" || lost.After != last {
-				t.Errorf("%+v after %s", lost, last)
-			}
-			last = lost.To
+			t.Errorf("reported %+v", lost)
 		}
-	}
-	if last != ids[279] {
-		t.Errorf("reported as lost through %s, want %s", last, ids[279])
 	}
 }
 
@@ -465,6 +461,7 @@ func TestForeignEntriesAreReadBackUnchanged(t *testing.T) {
 		writer.must(t, slices.Concat([]string{"XADD", key, id.Entry()}, stored)...)
 		ids, want[id] = append(ids, id), w
 	}
+	waitUntilCaughtUp(t, srv, "f") // the trim waits for this group
 	waitUntilCaughtUp(t, srv, "g")
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ import (
 // another process archives it. It also fails on a read-only stream without an archive, because the
 // writer might have one.
 //
-// A stream adopted from another application is trimmed only as far as that application's groups
+// If other Redis clients have their own groups, the stream is trimmed only as far as those groups
 // have consumed it, and the error names the slowest group. The zero Keep, which keeps everything,
 // is rejected with an [*evtlog.ConfigError]. After any other error, removed is a lower bound, and
 // you can call Trim again.

@@ -246,9 +246,6 @@ func (w *worker) trim(ctx context.Context, through evtid.ID) error {
 		w.cfg.Observer.Emit(notice.Trimmed{Stream: w.cfg.Stream, Through: res.Through, Removed: res.Removed})
 		w.NotifyCatchUp()
 	}
-	for _, s := range res.Skipped {
-		w.reportLost(s.Lost(w.cfg.Stream, "trimmed before the group finished them (the archive contains them, but only other Redis clients use this group)"))
-	}
 	return restartIfOutdated(err)
 }
 

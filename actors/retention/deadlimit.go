@@ -159,6 +159,12 @@ func (d *DeadLimit) trim(ctx context.Context, limit int) error {
 	if redislog.IsOutdated(err) {
 		return nil // the next call reads the new watermark
 	}
+	if res.Held != nil {
+		through = res.Held.Through
+	}
+	if through.Less(oldest) {
+		return res.Held
+	}
 	if res.Removed > 0 {
 		d.sizes = d.sizes.above(through)
 		d.Observer.Emit(notice.Trimmed{Stream: d.Dead.Stream(), Through: res.Through, Removed: res.Removed})

@@ -14,6 +14,8 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -184,6 +186,19 @@ func (w foreignStream) add(n int, then string) {
 	}
 }
 
+// trimAsExpiryDoes removes the n oldest records from Redis without waiting for any group.
+func (w foreignStream) trimAsExpiryDoes(n int) {
+	w.t.Helper()
+	client, err := redislog.Open(w.t.Context(), redislog.Config{URL: w.URL()})
+	noError(w.t, err)
+	defer client.Close()
+	log := client.Log(w.name)
+	page, watermark, err := log.Page(w.t.Context(), evtid.ID{}, evtid.Max, n)
+	noError(w.t, err)
+	_, err = log.TrimExpired(w.t.Context(), page[n-1].ID, watermark)
+	noError(w.t, err)
+}
+
 // wantOutput runs a command, and checks its exit code and whether it prints a text.
 func (w foreignStream) wantOutput(line string, code int, text string, want bool) {
 	w.t.Helper()
@@ -198,6 +213,7 @@ func TestMissedRecordsAreReportedUntilSeek(t *testing.T) {
 	w := newForeignStream(t, "q/s", evtlog.Keep{Last: 5, Exact: true})
 	w.Do("XGROUP", "CREATE", w.name.Key(), "g", "0", "MKSTREAM")
 	w.add(20, "redis.call('XREADGROUP', 'GROUP', 'g', 'dies', 'COUNT', 3, 'STREAMS', KEYS[1], '>')")
+	w.trimAsExpiryDoes(15)
 	w.wantOutput("doctor q/s", exitFailed, "missed the records", true)
 	w.wantOutput("group info q/s g", exitOK, "missed the records", true)
 	lag, err := w.log.Group("g").Lag(t.Context())

@@ -23,7 +23,7 @@ func TestStreamTrim(t *testing.T) {
 			t.Fatal(stderr)
 		}
 	}
-	srv.Do("XGROUP", "CREATE", evtlog.StreamName("q/plain").Key(), "theirs", "0")
+	srv.Do("XGROUP", "CREATE", evtlog.StreamName("q/plain").Key(), "theirs", old[2].ID.Entry())
 	path := filepath.Join(t.TempDir(), "archive")
 	file, err := archivefile.Create(path)
 	if err != nil {
@@ -50,8 +50,8 @@ func TestStreamTrim(t *testing.T) {
 		{"q/plain --keep-last 1 --no-archive --dry-run", exitOK, " 5 records"},
 		{"q/plain --keep-for 1d --no-archive --dry-run", exitOK, " 3 records"},
 		{"q/plain --keep-for 9000d --no-archive --dry-run", exitOK, " 0 records"},
-		{"q/plain --keep-for 1d --no-archive --yes", exitOK, "group theirs"},
-		{"q/plain --keep-last 1 --no-archive --yes", exitOK, " 2 records"},
+		{"q/plain --keep-for 1d --no-archive --yes", exitOK, " 3 records"},
+		{"q/plain --keep-last 1 --no-archive --yes", exitFailed, `group "theirs"`},
 		{"q/kept --keep-last 2 --yes --archive " + path, exitOK, " 4 records"},
 		{"q/kept --keep-last 1 --no-archive --yes", exitUsage, "is archived up to"},
 	} {

@@ -172,7 +172,7 @@ func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
 			return nil
 		}
 		res, err := s.Redis.TrimErased(ctx, archived, published)
-		s.reportTrim(res, "") // no group skips records
+		s.reportTrim(res)
 		if !redislog.IsOutdated(err) {
 			return err
 		}

@@ -90,7 +90,7 @@ func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, er
 			return through, nil
 		}
 		res, err := s.Redis.TrimExpired(ctx, through, published)
-		s.reportTrim(res, "expired before the group finished them")
+		s.reportTrim(res)
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held
 		}
@@ -100,14 +100,13 @@ func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, er
 	}
 }
 
-// reportTrim emits the notices for a trim. reason explains the loss to groups that had not finished
-// the trimmed records.
-func (s Stream) reportTrim(res redislog.TrimResult, reason string) {
+// reportTrim emits the notices for a trim.
+func (s Stream) reportTrim(res redislog.TrimResult) {
 	if res.Removed > 0 {
 		s.Observer.Emit(notice.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
 	}
 	for _, g := range res.Skipped {
-		s.Observer.Emit(g.Lost(s.name(), reason))
+		s.Observer.Emit(g.Lost(s.name(), "expired before the group finished them"))
 	}
 }
 
@@ -122,7 +121,7 @@ func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.C
 		}
 		res, err := s.Redis.TrimThrough(ctx, through, published)
 		removed += res.Removed
-		s.reportTrim(res, "trimmed on request before the group finished them")
+		s.reportTrim(res)
 		if redislog.IsOutdated(err) {
 			continue
 		}

@@ -127,24 +127,48 @@ func TestTrimInSteps(t *testing.T) {
 	}
 }
 
+func TestTrimWaitsForAGroupOfAnotherProgram(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	fill(t, l, 1, 9)
+	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", at(2).Entry())
+	srv.Do("XREADGROUP", "GROUP", "g", "elixir", "COUNT", "2", "STREAMS", l.stream.Key(), ">")
+	if got := trim(t, l, 8); got.Through != at(2) || got.Held == nil || got.Held.Group != "g" {
+		t.Fatalf("%+v; want a trim up to the pending records of g", got)
+	}
+	srv.Do("XACK", l.stream.Key(), "g", at(3).Entry(), at(4).Entry())
+	if got := trim(t, l, 8); got.Through != at(4) || got.Held == nil {
+		t.Fatalf("%+v; want a trim up to the unread records of g", got)
+	}
+}
+
+func trimExpired(t *testing.T, l *Log, through int) TrimResult {
+	t.Helper()
+	res, err := l.TrimExpired(t.Context(), at(through), evtid.ID{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res
+}
+
 // A group that no member of this program ever joined has no catch-up stream: it skips what is
-// trimmed, and the trim says so, once. When one joins, it is not skipped again.
+// expired, and the trim says so, once. When one joins, it is not skipped again.
 func TestForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 9)
 	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", "0")
 	srv.Do("XREADGROUP", "GROUP", "g", "elixir", "COUNT", "2", "STREAMS", l.stream.Key(), ">")
-	if got := trim(t, l, 4).Skipped; len(got) != 1 || got[0] != (SkippedGroup{Group: "g", Span: Span{After: at(1).Prev(), To: at(4)}, Pending: 2}) {
+	if got := trimExpired(t, l, 4).Skipped; len(got) != 1 || got[0] != (SkippedGroup{Group: "g", Span: Span{After: at(1).Prev(), To: at(4)}, Pending: 2}) {
 		t.Fatalf("%+v", got)
 	}
-	if got := trim(t, l, 4).Skipped; len(got) != 0 {
+	if got := trimExpired(t, l, 4).Skipped; len(got) != 0 {
 		t.Fatalf("told again: %+v", got)
 	}
 	if created, err := l.Group("g").Create(t.Context(), Oldest()); err != nil || created {
 		t.Fatalf("%v, %v", created, err)
 	}
-	if got := trim(t, l, 6).Skipped; len(got) != 0 {
+	if got := trimExpired(t, l, 6).Skipped; len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
 	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(4) || catchUp.Trimmed != at(6) {
@@ -160,13 +184,13 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", at(1).Entry())
 	srv.Do("XREADGROUP", "GROUP", "g", "plain", "COUNT", "2500", "STREAMS", l.stream.Key(), ">")
 	want := SkippedGroup{Group: "g", Span: Span{After: at(2).Prev(), To: at(2400)}, Pending: 2399}
-	if got := trim(t, l, 2400).Skipped; len(got) != 1 || got[0] != want {
+	if got := trimExpired(t, l, 2400).Skipped; len(got) != 1 || got[0] != want {
 		t.Fatalf("%+v, want %+v", got, want)
 	}
 	if g, err := l.Group("g").Info(t.Context()); err != nil || g.Pending != 101 || g.LastDelivered != at(2501) {
 		t.Errorf("%+v, %v; want only the entries pending that have a body", g, err)
 	}
-	trim(t, l, 2550)
+	trimExpired(t, l, 2550)
 	wantMissed := func(want Span) {
 		t.Helper()
 		if got, err := l.Group("g").Missed(t.Context()); err != nil || got != want {

@@ -23,9 +23,9 @@ type TrimResult struct {
 	// Removed counts the entries removed.
 	Removed int64
 	// Skipped are the groups that skip trimmed records, because they have no catch-up stream:
-	// only other programs use them.
+	// only other programs use them. Only TrimExpired skips groups.
 	Skipped []SkippedGroup
-	// Held is why the trim of an adopted stream ended early, or nil.
+	// Held is why the trim ended early, or nil.
 	Held *HeldError
 }
 
@@ -96,18 +96,18 @@ func IsOutdated(err error) bool {
 // TrimThrough removes all entries at or below through. It works at Redis's memory limit.
 //
 // A group with a catch-up stream loses nothing: its pending entries move there, and it becomes a
-// lagging group if it has unread records. Any other group skips the trimmed records (see
-// [Group.Missed]), except on an adopted stream, where the trim stops early instead (see
-// [HeldError]).
+// lagging group if it has unread records. The trim stops before the first record that any other group has
+// not finished (see [HeldError]).
 //
 // archived is the archive's watermark, which must be at or above through, or the zero ID without an
 // archive. If it is not the published watermark, the error is a [*WatermarkError]. If the stream
 // needs recovery, the error is [evtlog.ErrRecovering].
 func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
-	return l.trimThrough(ctx, through, archived, l.stream.Adopted())
+	return l.trimThrough(ctx, through, archived, true)
 }
 
-// TrimExpired is [Log.TrimThrough], except that it waits for no group, even on an adopted stream.
+// TrimExpired is [Log.TrimThrough], except that it waits for no group. A group without a catch-up
+// stream skips the trimmed records (see [Group.Missed]).
 func (l *Log) TrimExpired(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
 	return l.trimThrough(ctx, through, archived, false)
 }
@@ -236,9 +236,8 @@ func textOf(id evtid.ID) string {
 	return id.String()
 }
 
-// HeldError explains why the trim of an adopted stream stopped early. Such a stream is shared with
-// other programs, so evtlog trims neither an entry that one of their groups has not finished, nor
-// an entry that cannot be archived.
+// HeldError explains why a trim stopped early. evtlog trims neither an entry that a group of another
+// program has not finished, nor an entry of an adopted stream that cannot be archived.
 type HeldError struct {
 	Stream evtlog.StreamName
 	// Through is the ID up to which the stream may be trimmed. It may be zero.
