@@ -87,8 +87,9 @@ groups:
         annotations:
           summary: "Appends to {{ $labels.stream }} are failing"
           description: "{{ $value }} appends per second are failing with the reason {{ $labels.reason }}. Check the log, and run evtlog doctor."
+      # Rare events need gauges, because increase() misses an event before a process's first scrape.
       - alert: EvtlogRecordsLost
-        expr: increase(evtlog_lost_ranges_total[10m]) > 0
+        expr: time() - max_over_time(evtlog_last_loss_timestamp_seconds[10m]) < 600
         labels: {severity: page}
         annotations:
           summary: "Records of {{ $labels.stream }} may have been lost"
@@ -101,10 +102,10 @@ groups:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on {{ $labels.stream }}"
           description: "Run evtlog group info to check the group's consumers. If they are healthy but slow, add workers."
       - alert: EvtlogDeadLetters
-        expr: increase(evtlog_dead_lettered_total[15m]) > 0
+        expr: max by (job, stream) (evtlog_dead_letters_open) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "Group {{ $labels.group }} has new dead letters from {{ $labels.stream }}"
+          summary: "Stream {{ $labels.stream }} has open dead letters"
           description: "Run evtlog dead list to see the errors. Fix the cause, and then run evtlog dead retry."
       - alert: EvtlogEntitiesBlocked
         expr: max by (stream) (evtlog_entities_blocked) > 0

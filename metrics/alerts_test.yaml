@@ -2,6 +2,35 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
+  # Both events precede the first scrape. After 20 minutes the process restarts, and reports another loss.
+  - interval: 1m
+    input_series:
+      - series: evtlog_dead_lettered_total{stream="t/new",group="g"}
+        values: 3+0x40
+      - series: evtlog_dead_letters_open{stream="t/new"}
+        values: 3+0x30 0+0x10
+      - series: evtlog_lost_ranges_total{stream="t/new"}
+        values: _ 1+0x40
+      - series: evtlog_last_loss_timestamp_seconds{stream="t/new"}
+        values: _ 30+0x19 1230+0x20
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: EvtlogDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: ticket, stream: t/new}
+            exp_annotations:
+              summary: "Stream t/new has open dead letters"
+              description: "Run evtlog dead list to see the errors. Fix the cause, and then run evtlog dead retry."
+      - {eval_time: 32m, alertname: EvtlogDeadLetters}
+      - eval_time: 2m
+        alertname: EvtlogRecordsLost
+        exp_alerts: &lost
+          - exp_labels: {severity: page, stream: t/new}
+            exp_annotations:
+              summary: "Records of t/new may have been lost"
+              description: "Check the log for the ID range and the cause. See docs/concepts/guarantees.md for the settings that prevent loss."
+      - {eval_time: 15m, alertname: EvtlogRecordsLost}
+      - {eval_time: 22m, alertname: EvtlogRecordsLost, exp_alerts: *lost}
   - interval: 1m
     input_series:
       - series: evtlog_components{instance="a",state="failed"}

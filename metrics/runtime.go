@@ -26,6 +26,8 @@ const maxStreams = 200
 //
 //	registry.MustRegister(metrics.New(rt))
 //
+// Call New before you open streams, because the collector misses the losses that are reported earlier.
+//
 // Most metrics come from in-memory counters. The others are read from storage in the background,
 // and a scrape waits at most 250 ms for them. If a read is slow or fails, the scrape reports the
 // previous value, so use evtlog_tier_up and evtlog_scrape_errors to detect an outage.
@@ -134,6 +136,7 @@ func (c *runtimeCollector) collectAppends(s *samples) {
 		s.add(overtaken, float64(stats.Overtaken), stream)
 		s.add(queuedBytes, float64(stats.QueuedBytes), stream)
 		s.add(lost, 0, stream, "")
+		s.addMax(lastLoss, 0, stream)
 		s.addSummary(appendDuration, stats.Flushes, stats.FlushTime, stream)
 	}
 }
@@ -230,6 +233,7 @@ type noticeCounts struct {
 
 type streamCounts struct {
 	archivedBatches, archivedRecords, trimmedRecords int64
+	lastLoss                                         int64          // Unix time
 	lostRanges                                       map[string]int // by group, "" for all readers
 	recoveries                                       map[string]int // by result
 }
@@ -257,6 +261,7 @@ func (c *noticeCounts) count(e notice.Notice) {
 		c.stream(e.Stream).trimmedRecords += e.Removed
 	case notice.Lost:
 		c.stream(e.Stream).lostRanges[e.Group]++
+		c.stream(e.Stream).lastLoss = time.Now().Unix()
 	case notice.Recovered:
 		result := resultMatched
 		if e.Diverged {
@@ -279,6 +284,7 @@ func (c *noticeCounts) collect(s *samples) {
 		for result, count := range n.recoveries {
 			s.add(recoveries, float64(count), streamLabel, result)
 		}
+		s.addMax(lastLoss, float64(n.lastLoss), streamLabel)
 		for group, ranges := range n.lostRanges {
 			s.add(lost, float64(ranges), streamLabel, group)
 		}

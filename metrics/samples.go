@@ -74,6 +74,7 @@ var (
 	archiveAppends  = runtimeMetrics.define(counter, "archived_batches_total", "Number of batches written to the archive by this process.", "stream")
 	archivedRecords = runtimeMetrics.define(counter, "archived_records_total", "Number of records written to the archive by this process.", "stream")
 	trimmed         = runtimeMetrics.define(counter, "trimmed_total", "Number of records trimmed from Redis by this process.", "stream")
+	lastLoss        = runtimeMetrics.define(gauge, "last_loss_timestamp_seconds", "Unix time at which this process last reported a loss or a possible loss, or 0.", "stream")
 	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Number of ID ranges reported as lost or possibly lost. The group label is empty if the loss affects all readers.", "stream", "group")
 
 	recoveries = runtimeMetrics.define(counter, "recoveries_total", "Number of recoveries finished by this process. The result is matched (Redis still agreed with the archive) or restored (Redis had lost data).", "stream", "result")

@@ -221,6 +221,7 @@ func shortenRules(t *testing.T) string {
 	}
 	rules := regexp.MustCompile(`for: \w+`).ReplaceAllString(string(text), "for: 1s")
 	rules = regexp.MustCompile(`\[\d+m\]`).ReplaceAllString(rules, "[3s]")
+	rules = strings.ReplaceAll(rules, "]) < 600", "]) < 3")
 	rules = regexp.MustCompile(`(_seconds\)?) > \d+`).ReplaceAllString(rules, "$1 > 2")
 	return regexp.MustCompile(`- name: (\S+)\n    rules:\n`).ReplaceAllString(rules, "$0      - {record: evaluated, expr: vector(1), labels: {group: $1}}\n")
 }

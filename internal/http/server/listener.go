@@ -91,8 +91,11 @@ type probes struct {
 	metrics http.Handler
 }
 
+// observe must be called before any stream is opened, so that the metrics include the losses and
+// recoveries of the start.
+func (p *probes) observe(rt *runtime.Runtime) { p.registry.MustRegister(metrics.New(rt)) }
+
 func (p *probes) serve(rt *runtime.Runtime) {
-	p.registry.MustRegister(metrics.New(rt))
 	p.metrics = httpio.LimitConcurrency(promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{}))
 	p.rt.Store(rt)
 }

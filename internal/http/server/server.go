@@ -94,6 +94,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.startRuntime(ctx); err != nil {
 		return err
 	}
+	s.probes.observe(s.rt)
 	s.admin = s.newAdminAPI()
 	streams, err := s.catalog.openAll(ctx, s.admin.ArchivedStreams)
 	if err != nil {
