@@ -25,6 +25,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -47,7 +48,8 @@ type Options struct {
 	NodeStatus func(ctx context.Context, address string) (archive.NodeStatus, error)
 	// Server is the URL at which package httplog serves the streams, such as "/events". It may be
 	// relative to the console. It is used as the --server flag in the evtlog commands that the
-	// console offers for copying. If Server is empty, the flag is omitted.
+	// console offers for copying. If Server is empty, they use --data with the runtime's data
+	// directory, if it has one.
 	Server string
 	// Marks optionally supplies annotations for the timelines, such as a deployment. Each mark is
 	// placed at the time at which the console receives it.
@@ -59,6 +61,7 @@ type console struct {
 	collector    *collector
 	index        *template.Template
 	opts         Options
+	directory    string // the runtime's data directory, or ""
 	reads        httpio.ReadLimiter
 	deadLetterMu sync.Mutex // serializes actions that create, retry or drop dead letters
 }
@@ -78,7 +81,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	src := source{rt}
-	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, reads: httpio.NewReadLimiter()}
+	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, directory: bridge.DataDirectory(rt), reads: httpio.NewReadLimiter()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", c.serveIndex)
 	mux.Handle("GET /assets/", http.FileServerFS(files))
@@ -126,7 +129,7 @@ func (c *console) withStream(read func(http.ResponseWriter, *http.Request, *stre
 func (c *console) serveIndex(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = c.index.Execute(w, map[string]any{"Change": c.opts.Authorize != nil, "Server": c.opts.Server})
+	_ = c.index.Execute(w, map[string]any{"Change": c.opts.Authorize != nil, "Server": c.opts.Server, "Directory": c.directory})
 }
 
 // contentSecurityPolicy restricts the page to resources from its own origin.

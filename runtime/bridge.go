@@ -37,6 +37,12 @@ func init() { //nolint:gochecknoinits // the only way to share these functions w
 	bridge.RecoveryStatus = func(ctx context.Context, stream any) (recovery.Status, error) {
 		return stream.(*Stream).recovery.Status(ctx)
 	}
+	bridge.DataDirectory = func(rt any) string {
+		if directory, ok := rt.(*Runtime).host.(interface{ Path() string }); ok {
+			return directory.Path()
+		}
+		return ""
+	}
 	bridge.Pings = func(rt any) map[string]func(context.Context) error {
 		return rt.(*Runtime).pings()
 	}

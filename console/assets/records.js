@@ -50,7 +50,7 @@ export function recordList(log, query, onfilter) {
     const { from, to, key, find } = result?.filter ?? {};
     put(title, from || key || find ? titleOf(result, counts) : paused ? "Paused" : log.every > 1 ? `Live, showing 1 in ${num(log.every)} records` : "Live");
     hold.hidden = Boolean(from || key || find);
-    put(command, `evtlog replay ${quote(log.name)}${key ? ` --key ${quote(key)}` : ""}${from ? ` --from ${from} --to ${to}` : ""}${serverFlag()}`);
+    put(command, `evtlog replay ${quote(log.name)}${key ? ` --key ${quote(key)}` : ""}${from ? ` --from ${from} --to ${to}` : ""}${connectionFlag()}`);
     put(progress, result ? [progressOf(result), ...result.gaps].join(" ") : log.newest.length ? "" : nothingYet(log.name, counts));
     end.hidden = !progress.textContent;
     more.hidden = !result || result.done;
@@ -100,14 +100,15 @@ function progressOf({ filter, rows, read, reached, done, loading, error }) {
   return `Searched ${plural(read, "record")}, back to ${moment(reached)}. ${loading ? "Searching…" : "Older records have not been searched yet."}`;
 }
 
-// serverFlag returns the --server flag with the URL that this browser uses, which is correct behind
+// connectionFlag returns --data, or --server with the URL that this browser uses, which is correct behind
 // a proxy too. Using the URL's origin omits any credentials.
-function serverFlag() {
-  const { server } = document.body.dataset, url = server && new URL(server, location.href);
+function connectionFlag() {
+  const { server, directory } = document.body.dataset, url = server && new URL(server, location.href);
+  if (directory) return ` --data ${quote(directory)}`;
   return url ? ` --server ${quote(url.origin + url.pathname.replace(/\/$/, ""))}` : "";
 }
 
-const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `This stream is empty. To append a record, run: echo '{"event":"hello"}' | evtlog append ${quote(stream)}${serverFlag()}` : "Loading…";
+const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `This stream is empty. To append a record, run: echo '{"event":"hello"}' | evtlog append ${quote(stream)}${connectionFlag()}` : "Loading…";
 
 function row(stream, r) {
   const t = moment(r.at, 3), [type, rest] = headline(r);

@@ -211,6 +211,9 @@ func (d *Directory) Configure(ctx context.Context, cfg runtime.StreamConfig) (ru
 	return cfg, d.checkStreamArchive(ctx, cfg)
 }
 
+// Path returns the absolute path of the directory, for [bridge.DataDirectory].
+func (d *Directory) Path() string { return realPath(string(d.dir)) }
+
 // Ephemeral implements [bridge.Host]. It is true for the in-process Redis.
 func (d *Directory) Ephemeral() bool { return d.inProcess != nil }
 

@@ -44,6 +44,9 @@ var (
 	// RecoveryStatus reports whether a *runtime.Stream is waiting for recovery. It changes nothing.
 	RecoveryStatus func(ctx context.Context, stream any) (recovery.Status, error)
 
+	// DataDirectory returns the absolute path of the data directory of a *runtime.Runtime, or "".
+	DataDirectory func(runtime any) string
+
 	// Pings returns a connectivity check for each storage tier that a *runtime.Runtime uses, under the names
 	// "redis", "archive" and "bucket". Call each check with a deadline.
 	Pings func(runtime any) map[string]func(context.Context) error
