@@ -57,7 +57,7 @@ func (a *app) addSelectionFlags(cmd *cobra.Command, selection *operation.Selecti
 	a.archive.addFlags(cmd, "read older dead letters from")
 	cmd.Flags().StringVar(&selection.Group, "group", "", "select only the dead letters of this consumer `group`")
 	addKeyFlag(cmd, &key, "select only the dead letters with this `key`")
-	cmd.Flags().StringSliceVar(&ids, "id", nil, "select only the dead letters with these comma-separated `IDs`")
+	cmd.Flags().StringSliceVar(&ids, "id", nil, "comma-separated `IDs` of the dead letters to select, or of their original records")
 	cmd.Flags().StringVar(&from, "from", "", "select dead letters created at or after this `time` or dead letter ID")
 	cmd.Flags().StringVar(&to, "to", "", "select dead letters created at or before this `time` or dead letter ID")
 	cmd.Flags().IntVar(&selection.Limit, "limit", 0, "maximum number of dead letters, newest first (0 means no limit)")

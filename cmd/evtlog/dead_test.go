@@ -172,3 +172,11 @@ func TestDeadRetryWaitsOncePerBatch(t *testing.T) {
 		t.Errorf("exit %d: %s%s", code, out, stderr)
 	}
 }
+
+func TestDeadRetryAcceptsTheIDOfTheOriginalRecord(t *testing.T) {
+	t.Parallel()
+	s, _ := startShopProgram(t, "")
+	letters := s.deadLetters(t)
+	oldest := letters[len(letters)-1]
+	wantExit(t, exitOK, oldest.ID.String(), "", "dead", "retry", "shop/orders", "--id", oldest.Origin.String(), "--yes", "--data", s.dir)
+}

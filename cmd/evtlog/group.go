@@ -188,7 +188,7 @@ func (a *app) explainGroup(stream string, g operation.Group) {
 		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, doctor.CountInArchive)
 	}
 	if !g.MissedTo.IsZero() {
-		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, doctor.MissedText(stream, g.Lag))
+		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, a.completeSuggestions(doctor.MissedText(stream, g.Lag)))
 	}
 	if g.Unattended {
 		fmt.Fprintln(a.stdout, doctor.UnattendedText(stream, g.Group))

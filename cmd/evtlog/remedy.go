@@ -36,7 +36,7 @@ func (a *app) printError(err error) {
 
 // notify prints a message for the operator to standard error.
 func (a *app) notify(format string, args ...any) {
-	fmt.Fprint(a.stderr, formatMessage(fmt.Sprintf(format, args...)))
+	fmt.Fprint(a.stderr, formatMessage(a.completeSuggestions(fmt.Sprintf(format, args...))))
 }
 
 // formatMessage moves each remedy in text to its own line. Joined errors occupy one line each, and

@@ -458,7 +458,7 @@ func TestCommandsThroughAServerWithoutAnArchive(t *testing.T) {
 	wantExit(t, exitUsage, "Add --no-archive", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--yes")
 	wantExit(t, exitOK, "trimmed  1 record\n", "", "stream", "trim", "shop/orders", "--keep-last", "1", "--no-archive", "--yes")
 	redis.Kill()
-	wantExit(t, exitUnavailable, "redis  failed", "", "doctor")
+	wantExit(t, exitUnavailable, "redis   failed", "", "doctor")
 }
 
 func TestTruncatedServerReplyFails(t *testing.T) {

@@ -29,9 +29,9 @@ func (a *app) streamListCommand() *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List streams",
-		Long: `List the streams and the number of their consumer groups. IN REDIS counts only the
-records that have not been trimmed from Redis. Use "evtlog stream info" to see the
-number of archived records.`,
+		Long: `List the streams with their number of records, newest record, consumer groups and open
+dead letters. The counts cover Redis, the archive and the bucket. If one of those cannot
+be read, the counts are lower bounds, which the table marks with a plus sign.`,
 		Example: `  evtlog stream list --data events
   evtlog stream list --data events --queue shop -o json`,
 		Args: noArgs,
@@ -39,25 +39,21 @@ number of archived records.`,
 			if err := checkName("queue", queue, keyspace.CheckQueue); err != nil {
 				return err
 			}
-			streams, err := execute(cmd.Context(), a, operation.ListStreams{Queue: queue})
+			streams, err := execute(cmd.Context(), a, operation.ListStreams{Queue: queue, WithTotals: true})
 			if err != nil {
 				return err
 			}
 			views := mapSlice(streams, viewStream)
-			err = a.printList(views, "STREAM\tIN REDIS\tNEWEST IN REDIS\tGROUPS", func(w io.Writer) {
+			return a.printList(views, "STREAM\tRECORDS\tNEWEST\tGROUPS\tDEAD LETTERS", func(w io.Writer) {
 				for _, v := range views {
-					fmt.Fprintf(w, "%s\t%d\t%s\t%d\n", v.Stream, v.RedisRecords, idAndTime(v.Newest), v.Groups)
+					fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", v.Stream, v.formatTotal(v.Records), idAndTime(v.NewestRecord), v.Groups, v.formatTotal(v.OpenDeadLetters))
 				}
 			})
-			isArchived := func(s operation.Stream) bool { return s.HasArchive || !s.Archived.IsZero() }
-			if a.output == "table" && slices.ContainsFunc(streams, isArchived) {
-				fmt.Fprintln(a.stderr, `IN REDIS is not the total: older records may be archived. The web console counts all tiers.`)
-			}
-			return err
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "list only the streams in this `queue`, such as shop for shop/orders")
 	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "count older records in")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
@@ -102,6 +98,7 @@ func (a *app) showStream(s operation.Stream) error {
 	}
 	return a.printObject(v, [][2]string{
 		{"stream", string(v.Stream)},
+		{"records", v.formatTotal(v.Records)},
 		{"records in Redis", strconv.FormatInt(v.RedisRecords, 10)},
 		{"records in the archive", inArchive},
 		{"oldest in Redis", idAndTime(v.Oldest)},
@@ -109,11 +106,23 @@ func (a *app) showStream(s operation.Stream) error {
 		{"last ID", idAndTime(v.Last)},
 		{"watermark", idAndTime(v.Watermark)},
 		{"groups", strconv.FormatInt(v.Groups, 10)},
+		{"open dead letters", v.formatTotal(v.OpenDeadLetters)},
 	})
 }
 
 func viewStream(s operation.Stream) streamView {
-	return streamView{Stream: s.Name, RedisRecords: s.Length, Oldest: s.First, Newest: s.Newest, Last: s.Last, Watermark: s.Archived, Groups: s.Groups}
+	return streamView{
+		Stream: s.Name, RedisRecords: s.Length, Oldest: s.First, Newest: s.Newest, Last: s.Last, Watermark: s.Archived, Groups: s.Groups,
+		Records: s.Totals.Records, NewestRecord: s.Totals.NewestRecord, OpenDeadLetters: s.Totals.OpenDeadLetters, Exact: s.Totals.Exact,
+	}
+}
+
+// formatTotal marks a lower bound with a plus sign.
+func (v streamView) formatTotal(n int64) string {
+	if v.Exact {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%d+", n)
 }
 
 // streamView is the output of "stream list" and "stream info". A missing ID is printed as "".
@@ -125,6 +134,11 @@ type streamView struct {
 	Last         evtid.ID          `json:"last_id"`
 	Watermark    evtid.ID          `json:"watermark"`
 	Groups       int64             `json:"groups"`
+
+	Records         int64    `json:"records"`
+	NewestRecord    evtid.ID `json:"newest_record"`
+	OpenDeadLetters int64    `json:"open_dead_letters"`
+	Exact           bool     `json:"exact"`
 
 	ArchiveRecords uint64 `json:"archive_records,omitempty"`
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -63,4 +64,17 @@ func TestStreamTrim(t *testing.T) {
 	if _, stdout, stderr := cli(t, "", "replay", "q/kept", "--archive", path, "--redis", srv.URL()); strings.Count(stdout, "\n") != 6 {
 		t.Errorf("the trimmed stream is not whole: %s%s", stdout, stderr)
 	}
+}
+
+func TestStreamListCountsAllTiers(t *testing.T) {
+	t.Parallel()
+	s, rt := startShopProgram(t, "")
+	wantExit(t, exitOK, "erased", "", "erase", "shop/orders", "order-1", "--yes", "--data", s.dir) // moves the records to the bucket
+	wantExit(t, exitOK, "EVT", "1", "append", "shop/orders", "--data", s.dir)
+	ids := strings.Fields(wantExit(t, exitOK, "EVT", "", "replay", "shop/orders", "-o", "id", "--data", s.dir))
+	want := fmt.Sprintf(`"records":%d,"newest_record":%q,"open_dead_letters":`, len(ids), ids[len(ids)-1])
+	wantExit(t, exitOK, want, "", "stream", "list", "-o", "jsonl", "--data", s.dir)
+	noError(t, rt.Stop(t.Context()))
+	want += fmt.Sprintf(`%d,"exact":true`, len(s.deadLetters(t)))
+	wantExit(t, exitOK, want, "", "stream", "list", "-o", "jsonl", "--data", s.dir)
 }

@@ -148,11 +148,10 @@ func diagnoseClock(ahead time.Duration) Diagnosis {
 
 // streamFacts holds the observations from which one stream is diagnosed.
 type streamFacts struct {
-	name               string
-	info               runtime.StreamInfo
-	isDeadLetterStream bool
-	now                time.Time
-	lags               []runtime.Lag
+	name string
+	info runtime.StreamInfo
+	now  time.Time
+	lags []runtime.Lag
 	// pending maps each group name to a summary of the group's pending records.
 	pending map[string]pendingFacts
 	// hasArchive reports whether an archive is available. watermark is the ID of the newest record
@@ -162,18 +161,16 @@ type streamFacts struct {
 	publishedWatermark evtid.ID
 	// lastRemoved is true if the record with the ID info.Last is no longer in Redis.
 	lastRemoved bool
+	// openDeadLetters is a lower bound if deadLettersErr is set.
+	openDeadLetters int64
+	deadLettersErr  error
 }
 
 // diagnoseStream evaluates one stream and its groups.
 func diagnoseStream(f streamFacts) []Diagnosis {
 	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%s in Redis, last ID %s", quantity(f.info.Length, "record"), idAndTime(f.info.Last))}
-	switch ahead := f.info.Last.Time().Sub(f.now); {
-	case !f.info.Last.IsZero() && ahead > clockSkewFailure:
+	if ahead := f.info.Last.Time().Sub(f.now); !f.info.Last.IsZero() && ahead > clockSkewFailure {
 		d = failed(d.Check, fmt.Sprintf("the last ID %s is %s ahead of the local clock, so new records receive future timestamps and reads by time can miss them", f.info.Last, ahead.Round(time.Second)), "synchronize the clocks of this machine and all writers with NTP")
-	case f.isDeadLetterStream && f.info.Length > 0:
-		d.State = Warning
-		d.Next = fmt.Sprintf(`run "evtlog dead list %s"`, strings.TrimSuffix(f.name, ".dead"))
-		d.Detail = quantity(f.info.Length, "record") + " (dead letters and their retries or drops)"
 	}
 	list := []Diagnosis{d}
 	if f.hasArchive {
@@ -186,7 +183,22 @@ func diagnoseStream(f streamFacts) []Diagnosis {
 	for _, l := range f.lags {
 		list = append(list, diagnoseGroup(f, l))
 	}
-	return list
+	return append(list, diagnoseDeadLetters(f)...)
+}
+
+// diagnoseDeadLetters returns nothing if the stream is known to have no open dead letter.
+func diagnoseDeadLetters(f streamFacts) []Diagnosis {
+	d := Diagnosis{Check: "dead letters " + f.name, State: Unknown, Detail: quantity(f.openDeadLetters, "open dead letter")}
+	if f.openDeadLetters > 0 {
+		d.State = Warning
+		d.Next = fmt.Sprintf(`run "evtlog dead list %s"`, f.name)
+	} else if f.deadLettersErr == nil {
+		return nil
+	}
+	if f.deadLettersErr != nil {
+		d.Detail = fmt.Sprintf("at least %s, count incomplete: %v", d.Detail, f.deadLettersErr)
+	}
+	return []Diagnosis{d}
 }
 
 // useRetention is the advice for a stream from which another Redis client removes records.
@@ -276,7 +288,7 @@ func MissedText(stream string, l runtime.Lag) string {
 		from = l.MissedAfter.String()
 	}
 	return fmt.Sprintf("the group missed the records after %[1]s up to %[2]s while only other Redis clients were using it; "+
-		`run "evtlog group seek %[3]s %[4]s --to %[1]s" to deliver them from the archive to an evtlog consumer (any seek clears this message)`, from, l.MissedTo, stream, l.Group)
+		`run "evtlog group seek %[3]s %[4]s --to %[1]s --yes" to deliver them from the archive to an evtlog consumer (any seek clears this message)`, from, l.MissedTo, stream, l.Group)
 }
 
 // UnattendedText returns the warning for a lagging group whose catch-up stream no consumer reads.

@@ -100,7 +100,7 @@ func TestDiagnoseStream(t *testing.T) {
 	}{
 		"fine":                       {streamFacts{info: info}, "stream q/s", OK},
 		"from the future":            {streamFacts{info: info, now: low.Time().Add(-time.Hour)}, "stream q/s", Failed},
-		"dead letters":               {streamFacts{info: info, isDeadLetterStream: true}, "stream q/s", Warning},
+		"dead letters":               {streamFacts{info: info, openDeadLetters: 1}, "dead letters q/s", Warning},
 		"archived":                   {streamFacts{info: info, hasArchive: true, watermark: low, publishedWatermark: low}, "archived q/s", OK},
 		"nothing archived":           {streamFacts{info: info, hasArchive: true}, "archived q/s", Warning},
 		"set back":                   {streamFacts{info: info, hasArchive: true, watermark: high, publishedWatermark: low}, "archived q/s", Warning},

@@ -60,6 +60,9 @@ func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) 
 	stores := subject.checkArchive(ctx)
 	stores = append(stores, subject.checkBucket(ctx)...)
 	list := append(c.checkRedis(ctx, subject), stores...)
+	if subject.Served != nil {
+		list = append(list, diagnoseHealth(subject.Served.Health(), c.Stream)...)
+	}
 	var errs []error
 	for i, d := range list {
 		list[i].Detail, list[i].Next = redact.URLs(d.Detail), redact.URLs(d.Next)
@@ -212,11 +215,11 @@ func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime
 	return slices.DeleteFunc(slices.Compact(names), func(name evtlog.StreamName) bool { return !sys.CanAccess(name) }), nil
 }
 
-// checkStream checks one stream and its groups. It skips a stream that is not in Redis, unless
-// required is true.
+// checkStream checks one stream and its groups. Of a stream that is not in Redis, it checks only
+// the dead letters, unless required is true.
 func checkStream(ctx context.Context, sys *operation.System, log *runtime.Stream, required bool) ([]Diagnosis, error) {
 	name := log.Name()
-	f := streamFacts{name: name.String(), now: time.Now(), isDeadLetterStream: name.IsDead(), hasArchive: sys.Archive != nil}
+	f := streamFacts{name: name.String(), now: time.Now(), hasArchive: sys.Archive != nil}
 	if err := sys.RestoreGroups(ctx, log); err != nil {
 		return nil, err
 	}
@@ -225,8 +228,9 @@ func checkStream(ctx context.Context, sys *operation.System, log *runtime.Stream
 	if err != nil {
 		return nil, err
 	}
+	f.openDeadLetters, f.deadLettersErr = sys.CountOpenDeadLetters(ctx, log)
 	if !f.info.Exists && !required {
-		return nil, nil
+		return diagnoseDeadLetters(f), nil
 	}
 	if !f.info.Exists && !f.hasArchive {
 		return nil, operation.StreamNotFound(name)

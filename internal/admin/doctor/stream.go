@@ -118,7 +118,8 @@ func addStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts)
 	case !f.failed.ID.IsZero():
 		d.State = Warning
 		d.Detail += ", " + f.describeFailed()
-		d.Next = fmt.Sprintf(`run "evtlog pending list %s --group %s", then release the record with "evtlog pending retry" or "evtlog pending dead-letter"`, stream, lag.Group)
+		d.Next = fmt.Sprintf(`run "evtlog pending list %[1]s --group %[2]s" for details, run "evtlog pending retry %[1]s %[2]s %[3]s" to try again now, `+
+			`or run "evtlog pending dead-letter %[1]s %[2]s %[3]s --yes" to skip the record`, stream, lag.Group, f.failed.ID)
 	case lag.Paused:
 		d.Detail += ", the group is paused"
 	case lag.Behind < stuckRecordAge:

@@ -33,7 +33,8 @@ type Selection struct {
 	Stream evtlog.StreamName
 	Group  string
 	Key    Key
-	IDs    []evtlog.ID
+	// IDs contains IDs of dead letters or of their original records.
+	IDs []evtlog.ID
 	// After (exclusive) and To (inclusive) bound the IDs of the dead letters.
 	After, To evtlog.ID
 	// Limit restricts the selection to this many of the newest matches.
@@ -166,7 +167,7 @@ func (sel Selection) matches(l runtime.DeadLetter) bool {
 	if !groupMatches || !inRange || !keyMatches {
 		return false
 	}
-	return len(sel.IDs) == 0 || slices.Contains(sel.IDs, l.ID)
+	return len(sel.IDs) == 0 || slices.Contains(sel.IDs, l.ID) || slices.Contains(sel.IDs, l.Origin)
 }
 
 // read returns the selected dead letters, newest first. After a read error it also returns those
@@ -174,6 +175,8 @@ func (sel Selection) matches(l runtime.DeadLetter) bool {
 // empty result.
 func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool, maxBytes int) (letters []runtime.DeadLetter, _ error) {
 	unseen := slices.Clone(sel.IDs)
+	// A record can have a dead letter in each group, so only a dead letter's own ID ends the search.
+	sel.IDs = slices.Clone(sel.IDs)
 	matched := false
 	size := 0
 	for l, err := range source.Admin().DeadLetters(ctx) {
@@ -187,7 +190,9 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 			continue
 		}
 		matched = true
-		unseen = slices.DeleteFunc(unseen, func(id evtlog.ID) bool { return id == l.ID })
+		unseen = slices.DeleteFunc(unseen, func(id evtlog.ID) bool { return id == l.ID || id == l.Origin })
+		searchedIDs := len(sel.IDs)
+		sel.IDs = slices.DeleteFunc(sel.IDs, func(id evtlog.ID) bool { return id == l.ID })
 		if all || !l.Done() {
 			l = withFields(ctx, source, l)
 			letters = append(letters, l)
@@ -197,14 +202,14 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 			return nil, fmt.Errorf("selection is too large, so nothing was changed: the newest %d dead letters exceed the server's limit of %d bytes; select fewer with --to, --group or --limit", len(letters), maxBytes)
 		}
 		reachedLimit := sel.Limit > 0 && len(letters) == sel.Limit
-		foundAllIDs := len(sel.IDs) > 0 && len(unseen) == 0
+		foundAllIDs := searchedIDs > 0 && len(sel.IDs) == 0
 		if reachedLimit || foundAllIDs {
 			return letters, nil
 		}
 	}
 	switch {
 	case len(unseen) > 0:
-		return letters, fmt.Errorf(`dead letter %s %w in the selection; use an ID from "evtlog dead list %s --all", which differs from the ID of the original record`, unseen[0], ErrNotFound, sel.Stream)
+		return letters, fmt.Errorf(`dead letter %s %w in the selection; run "evtlog dead list %s --all" to see the IDs`, unseen[0], ErrNotFound, sel.Stream)
 	case matched:
 		return letters, nil
 	}

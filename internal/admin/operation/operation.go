@@ -96,6 +96,8 @@ type System struct {
 
 	temporary *runtime.Runtime
 	warnings  warnings
+	// totalsTimedOut is true once the counting of a stream has reached totalsTimeout.
+	totalsTimedOut bool
 }
 
 // Close stops the temporary runtime if it was started.

@@ -19,10 +19,16 @@ type Stream struct {
 	// InArchive describes the archived part of the stream. Only [DescribeStream] sets it, and only
 	// if the archive contains the stream.
 	InArchive *archive.Stream
+	// Totals is zero in the result of a [ListStreams] without WithTotals.
+	Totals Totals
 }
 
 // ListStreams describes the streams of a queue, or all streams if Queue is "".
-type ListStreams struct{ Queue string }
+type ListStreams struct {
+	Queue string
+	// WithTotals also counts each stream in the archive and the bucket.
+	WithTotals bool
+}
 
 // Needs implements [Request].
 func (ListStreams) Needs() Permission { return Read }
@@ -42,7 +48,7 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 		if !sys.CanAccess(name) {
 			continue
 		}
-		stream, err := withStream(ctx, sys, name, func(s *runtime.Stream) (Stream, error) { return sys.describe(ctx, s) })
+		stream, err := withStream(ctx, sys, name, func(s *runtime.Stream) (Stream, error) { return sys.describe(ctx, s, op.WithTotals) })
 		if err != nil {
 			return nil, err
 		}
@@ -62,7 +68,7 @@ func (DescribeStream) Needs() Permission { return Read }
 // Run implements [Operation].
 func (op DescribeStream) Run(ctx context.Context, sys *System) (Stream, error) {
 	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Stream, error) {
-		stream, err := sys.describe(ctx, s)
+		stream, err := sys.describe(ctx, s, true)
 		if err != nil {
 			return Stream{}, err
 		}
@@ -80,12 +86,19 @@ func (op DescribeStream) Run(ctx context.Context, sys *System) (Stream, error) {
 	})
 }
 
-func (sys *System) describe(ctx context.Context, s *runtime.Stream) (Stream, error) {
+func (sys *System) describe(ctx context.Context, s *runtime.Stream, withTotals bool) (Stream, error) {
 	if err := sys.RestoreGroups(ctx, s); err != nil {
 		return Stream{}, err
 	}
 	info, err := s.Admin().Info(ctx)
-	return Stream{Name: s.Name(), StreamInfo: info, HasArchive: s.Admin().Archive() != nil}, err
+	if err != nil {
+		return Stream{}, err
+	}
+	stream := Stream{Name: s.Name(), StreamInfo: info, HasArchive: s.Admin().Archive() != nil}
+	if withTotals {
+		stream.Totals = sys.totals(ctx, s, info)
+	}
+	return stream, nil
 }
 
 // RestoreGroups recreates a stream's consumer groups in Redis from the positions in the archive.
