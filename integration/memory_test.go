@@ -20,6 +20,7 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -371,4 +372,44 @@ func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 		ids = append(ids, receipt.ID)
 	}
 	r.checkRecords(s, append(ids, r.append(s, 1)...))
+}
+
+func TestIdempotencyKeysOfOneStreamDoNotBlockOtherAppends(t *testing.T) {
+	t.Parallel()
+	ctx, r := wait.Context(t), startSmallRuntime(t, archivetest.NewMemory())
+	busy, err := r.Open(ctx, runtime.StreamConfig{Name: "shop/busy", IdempotencyWindow: time.Hour})
+	r.check(err)
+	send := func(s *runtime.Stream, request string) (duplicate bool, err error) {
+		_, duplicate, err = s.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, []evtlog.Field{evtlog.F("v", "1")})
+		return duplicate, err
+	}
+	_, err = send(busy, "first")
+	r.check(err)
+	var clients sync.WaitGroup
+	for client := range 32 {
+		clients.Go(func() {
+			var err error
+			for n := 0; err == nil; n++ {
+				_, err = send(busy, fmt.Sprint(client, "-", n))
+			}
+			if !errors.Is(err, evtlog.ErrOverloaded) {
+				t.Errorf("the append returned %v, want ErrOverloaded", err)
+			}
+		})
+	}
+	clients.Wait()
+
+	if duplicate, err := send(busy, "first"); !duplicate || err != nil {
+		t.Errorf("the retry returned %v, %v; want a duplicate", duplicate, err)
+	}
+	r.append(busy, 1)
+	other := r.open(1, runtime.Commit)
+	r.append(other, 1)
+	_, err = send(other, "first")
+	r.check(err)
+
+	r.check(busy.Delete(ctx)) // frees the idempotency keys, as the end of their window would
+	busy, err = r.Open(ctx, runtime.StreamConfig{Name: "shop/busy"})
+	r.check(err)
+	wait.For(t, "room for a new idempotency key", func() bool { _, err := send(busy, "later"); return err == nil })
 }

@@ -63,6 +63,9 @@ func lastRecordThrough(ctx context.Context, read readFunc, key string, to evtlog
 // stream's recovery. It returns [evtlog.ErrRecovering] if the archive is unavailable at that time.
 // A call that is in flight during such a failure can be uncertain even though ctx has not ended.
 //
+// With the in-process Redis, a new IdempotencyKey is rejected with [evtlog.ErrOverloaded] while the
+// stream's idempotency keys fill their share of the memory.
+//
 // All other errors are the same as for [Stream.Append].
 func (s *Stream) AppendAtomic(ctx context.Context, precondition evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
 	return s.appendAtomic(ctx, "", precondition, records)
@@ -106,8 +109,14 @@ func (s *Stream) sendAtomic(ctx context.Context, a *redislog.AtomicRequest) (pub
 	if err := s.prepareAppend(ctx, "append to"); err != nil {
 		return publisher.AtomicResult{}, err
 	}
+	if err := s.checkKeyShare(ctx, a); err != nil {
+		return publisher.AtomicResult{}, fmt.Errorf("append to %s rejected, nothing was written: %w", s.name, err)
+	}
 	a.Window = s.idempotencyWindow()
 	result, err := s.writer.AppendAtomic(ctx, a, preconditionLog{stream: s, key: a.Key, isIdempotent: a.IdempotencyKey != ""})
+	if err == nil && !result.Duplicate && s.usesKeyShare(a) {
+		s.rt.memory.CountKey(s.name)
+	}
 	err = s.confirm(ctx, result.ID, err)
 	if result.Duplicate && errors.Is(err, errRemoved) && s.checkEpoch(ctx, result.Epoch) == nil {
 		return result, nil // Redis has lost nothing, so the record was archived and has expired

@@ -46,6 +46,31 @@ func (s *Stream) publisherBudget() publisher.MemoryBudget {
 	return s.rt.memory
 }
 
+// usesKeyShare reports whether an append counts towards the stream's share of the memory for idempotency keys.
+func (s *Stream) usesKeyShare(a *redislog.AtomicRequest) bool {
+	return s.rt.memory != nil && a.IdempotencyKey != ""
+}
+
+// checkKeyShare returns an error if the stream has no room for the idempotency key of a. A retry always
+// passes, because it would otherwise be rejected until its idempotency key expires, and then be stored again.
+func (s *Stream) checkKeyShare(ctx context.Context, a *redislog.AtomicRequest) error {
+	if !s.usesKeyShare(a) {
+		return nil
+	}
+	full := s.rt.memory.CheckKeyShare(s.name)
+	if full == nil {
+		return nil
+	}
+	isRetry, err := s.redis.IsRetry(ctx, a)
+	if err != nil {
+		return err
+	}
+	if isRetry {
+		return nil
+	}
+	return full
+}
+
 // archiverBudget returns [archiver.Config.Memory].
 func (s *Stream) archiverBudget() archiver.MemoryBudget {
 	if s.rt.memory == nil {

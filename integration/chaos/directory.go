@@ -21,7 +21,7 @@ const (
 	// inProcessKeep is the largest number of a stream's archived records that the in-process Redis keeps.
 	inProcessKeep = 1000
 	// lowMemoryBytes is the limit of the in-process Redis in a plan with lowMemory. Idempotency keys cannot be
-	// evicted, and fill this limit if a seed runs for much more than five minutes.
+	// evicted, and fill their share of this limit if a seed runs for much more than three minutes.
 	lowMemoryBytes = 4 << 20
 	// largeSuffix ends the body of a record with a large field. Such records cause eviction within a second or two.
 	largeSuffix = "/large"

@@ -72,7 +72,10 @@ func (d *database) usedMemory() int64 { return d.usedBytes + int64(len(d.deadlin
 
 // put sets the value of a key, and keeps its deadline. A nil value removes the key.
 func (d *database) put(key string, value any) {
-	d.usedBytes += sizeOfKey(key, value) - sizeOfKey(key, d.values[key])
+	old := d.values[key]
+	d.usedBytes += sizeOfKey(key, value) - sizeOfKey(key, old)
+	d.countIdempotencyKey(key, old, -1)
+	d.countIdempotencyKey(key, value, +1)
 	if value == nil {
 		delete(d.values, key)
 	} else {
@@ -82,6 +85,22 @@ func (d *database) put(key string, value any) {
 		d.streams[key] = s
 	} else {
 		delete(d.streams, key)
+	}
+}
+
+// countIdempotencyKey adds or subtracts the memory of a key, if the key is "<prefix>:once:<hash>". It
+// includes the deadline that the key gets once its record is archived.
+func (d *database) countIdempotencyKey(key string, value any, sign int64) {
+	if _, isString := value.(string); !isString {
+		return
+	}
+	prefix, found := strings.CutSuffix(key[:strings.LastIndexByte(key, ':')+1], ":once:")
+	if !found {
+		return
+	}
+	d.idempotencyBytes[prefix] += sign * (sizeOfKey(key, value) + deadlineOverhead)
+	if d.idempotencyBytes[prefix] == 0 {
+		delete(d.idempotencyBytes, prefix)
 	}
 }
 
@@ -109,8 +128,12 @@ func (d *database) countChange(s *stream) (done func()) {
 }
 
 // writeStreamSizes writes the "streams" section of INFO, an extension that eviction uses. Each
-// non-empty stream gets one line with its size in bytes, the ID of its median entry, and its key.
+// non-empty stream gets one line with its size in bytes, the ID of its median entry, and its key. Each
+// prefix with idempotency keys gets one line with their size and the quoted prefix.
 func (d *database) writeStreamSizes(text *strings.Builder) {
+	for prefix, bytes := range d.idempotencyBytes {
+		fmt.Fprintf(text, "once:%d %q\r\n", bytes, prefix)
+	}
 	for key, s := range d.streams {
 		if median, ok := s.entries.GetAt((s.entries.Len() - 1) / 2); ok {
 			fmt.Fprintf(text, "stream:%d %s %s\r\n", s.bytes, median.id, key)

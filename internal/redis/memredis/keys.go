@@ -31,6 +31,8 @@ type database struct {
 	changed []string
 	// streams indexes the values that are streams.
 	streams map[string]*stream
+	// idempotencyBytes is the memory of the idempotency keys, by the Redis key prefix of their stream.
+	idempotencyBytes map[string]int64
 	// usedBytes is the sum of sizeOfKey over all keys.
 	usedBytes int64
 }
@@ -43,7 +45,7 @@ type deadline struct {
 
 func newDatabase() *database {
 	return &database{
-		values: map[string]any{}, streams: map[string]*stream{}, deadlines: map[string]int64{},
+		values: map[string]any{}, streams: map[string]*stream{}, deadlines: map[string]int64{}, idempotencyBytes: map[string]int64{},
 		byDeadline: newTree(func(a, b deadline) bool { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.key, b.key)) < 0 }),
 	}
 }

@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strconv"
@@ -332,6 +333,12 @@ func (w *Writer) receiveCall(n int) ([]string, error) {
 		return nil, w.conn.Fail(protocolError("the script failed, possibly after a write: " + rejection.Message))
 	}
 	return replies, err
+}
+
+// IsRetry reports whether Redis remembers the idempotency key of a.
+func (l *Log) IsRetry(ctx context.Context, a *AtomicRequest) (bool, error) {
+	key := IdempotencyKey(l.stream, wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, nil).Hash)
+	return query(ctx, l, "look up an idempotency key of", command{"EXISTS", key}, redis.Bool)
 }
 
 // Epoch returns the last epoch in which this connection found the stream ready, or "". An atomic

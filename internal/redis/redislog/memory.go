@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"context"
+	"strconv"
 	"strings"
 
 	"github.com/evtlog/evtlog"
@@ -16,6 +17,8 @@ type Memory struct {
 	Used, Limit int64
 	// Live and CatchUp list the live streams and the catch-up streams that contain records.
 	Live, CatchUp []StreamMemory
+	// IdempotencyKeys is the size in bytes of each stream's idempotency keys.
+	IdempotencyKeys map[evtlog.StreamName]int64
 }
 
 // StreamMemory describes the memory of a live stream or a catch-up stream.
@@ -33,8 +36,9 @@ type StreamMemory struct {
 func (c *Client) Memory(ctx context.Context) (m Memory, err error) {
 	err = c.with(ctx, "", "INFO memory", command{"INFO", "memory", "streams"}.then(func(reply any) error {
 		info := redisconn.InfoOf(reply)
-		m = Memory{Used: number(info.Field("used_memory")), Limit: number(info.Field("maxmemory"))}
+		m = Memory{Used: number(info.Field("used_memory")), Limit: number(info.Field("maxmemory")), IdempotencyKeys: map[evtlog.StreamName]int64{}}
 		for line := range strings.SplitSeq(string(info), "\r\n") {
+			m.addIdempotencyKeys(line)
 			if err := m.addStream(line); err != nil {
 				return err
 			}
@@ -42,6 +46,20 @@ func (c *Client) Memory(ctx context.Context) (m Memory, err error) {
 		return nil
 	}))
 	return m, err
+}
+
+// addIdempotencyKeys decodes the line "once:<bytes> <quoted prefix>". It ignores other lines.
+func (m *Memory) addIdempotencyKeys(line string) {
+	rest, found := strings.CutPrefix(line, "once:")
+	if !found {
+		return
+	}
+	bytes, quoted, _ := strings.Cut(rest, " ")
+	prefix, _ := strconv.Unquote(quoted)
+	name, _ := keyspace.StreamOf(prefix) // the prefix of an adopted stream is not its key, but contains its name
+	if name.Check() == nil && name.Prefix() == prefix+":" {
+		m.IdempotencyKeys[name] = number(bytes)
+	}
 }
 
 // addStream decodes the line "stream:<bytes> <median> <key>". It ignores other lines, and other kinds of streams.

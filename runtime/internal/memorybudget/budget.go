@@ -7,6 +7,8 @@
 // The [Evictor] measures Redis and makes room by evicting archived records, which remain readable
 // from the archive. If it cannot make room and archiving makes no progress for ten seconds, appends
 // fail with [evtlog.ErrOutOfMemory] until there is room again.
+//
+// Idempotency keys cannot be evicted, so each stream has a share of their memory ([Budget.CheckKeyShare]).
 package memorybudget
 
 import (
@@ -18,6 +20,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 )
+
+const megabyte = 1e6
 
 // limit is the memory limit of the in-process Redis in bytes. Its methods return the thresholds of the budget.
 type limit int64
@@ -35,6 +39,9 @@ func (l limit) prefetch() int64 { return int64(l / 16) }
 // catchUp is the size of all catch-up streams above which unread records are evicted from them. It is
 // above prefetch, so that evicted records are not loaded again immediately.
 func (l limit) catchUp() int64 { return int64(l / 8) }
+
+// idempotencyKeys is the size that the idempotency keys of all streams share.
+func (l limit) idempotencyKeys() int64 { return int64(l / 2) }
 
 // totalForAppends is the size of all data, including data that cannot be evicted, that an append must not exceed.
 func (l limit) totalForAppends() int64 { return int64(l / 4 * 3) }
@@ -83,6 +90,8 @@ type Budget struct {
 	// The estimated usage is the sum of the last measurement, the bytes added since that
 	// measurement began, and the bytes reserved for writes in progress.
 	measured, added, reserved usage
+	// keys is the last measurement of the idempotency keys, plus those that were counted since.
+	keys *keyUsage
 	// waiters are in the order of their arrival.
 	waiters []*waiter
 	// pollsWithoutProgress counts the consecutive measurements that found neither room nor progress.
@@ -98,7 +107,7 @@ type waiter struct {
 
 // New returns the budget of a server whose memory limit is maxMemory bytes. It needs a running [Evictor].
 func New(maxMemory int64) *Budget {
-	return &Budget{limit: limit(maxMemory), wake: make(chan struct{}, 1)}
+	return &Budget{limit: limit(maxMemory), wake: make(chan struct{}, 1), keys: newKeyUsage(nil)}
 }
 
 // TryReserve reserves room for an append, unless the append would have to wait. After it has returned
@@ -303,7 +312,6 @@ func (b *Budget) serveWaiters() {
 }
 
 func (b *Budget) outOfMemory() error {
-	const megabyte = 1e6
 	used := b.measured
 	if used.main > b.limit.cache() {
 		return fmt.Errorf("%w: the in-process Redis holds %.1f MB of records that it cannot evict, because archiving makes no progress; check the archive and the free space on its disk",

@@ -83,6 +83,7 @@ func (e *Evictor) cycle(ctx context.Context) (delay time.Duration, err error) {
 	if err != nil {
 		return retryInterval, err
 	}
+	e.setKeyUsage(memory.IdempotencyKeys)
 	p := e.endMeasurement(usage{total: memory.Used, main: sum(memory.Live), catchUp: sum(memory.CatchUp)}, included)
 	evicted := aboveFairShare(memory.Live, p.cache)
 	errs := []error{p.err}
