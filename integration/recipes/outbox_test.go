@@ -224,3 +224,17 @@ func TestRelayStoresABatchOnceIfRedisLosesItDuringArchiving(t *testing.T) {
 	must(0, rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, s.db, stream) }))
 	s.wantEachOnce(stream, 5)
 }
+
+func TestRelayFindsItsBatchBehindTheRecordsOfAnotherWriter(t *testing.T) {
+	t.Parallel()
+	ctx, s := wait.Context(t), newShop(t)
+	rt, stream := s.start()
+	s.insert(1, batchSize)
+	must(0, relayBatch(ctx, s.db, stream))
+	const total = 2*batchSize + 1
+	for n := batchSize + 1; n <= total; n++ {
+		must(stream.Append(ctx, evtlog.F(evtlog.TypeField, "paid"), evtlog.F(evtlog.DataField, fmt.Sprintf(`{"Cents":%d}`, n))))
+	}
+	must(0, rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, s.db, stream) }))
+	s.wantEachOnce(stream, total)
+}

@@ -69,7 +69,7 @@ func relayBatch(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 	return err
 }
 
-// deleteSent waits until the batch that ends at last is archived, and deletes its rows.
+// deleteSent waits until last is archived, and deletes the rows of the newest batch.
 func deleteSent(ctx context.Context, db *sql.DB, stream *runtime.Stream, last evtlog.ID) error {
 	if last.IsZero() {
 		return nil
@@ -82,17 +82,27 @@ func deleteSent(ctx context.Context, db *sql.DB, stream *runtime.Stream, last ev
 		return err
 	}
 	defer tx.Rollback()
-	newest := evtlog.Window{To: last, Reverse: true, Limit: batchSize}
-	for record, err := range stream.Read(ctx, newest) {
+	found := 0
+	for record, err := range stream.Read(ctx, evtlog.Window{To: last, Reverse: true}) {
 		if errors.Is(err, evtlog.ErrGap) {
 			break // the older records have expired
 		}
 		if err != nil {
 			return err
 		}
-		row, _ := record.Get("row")
+		row, isOwn := record.Get("row")
+		if !isOwn && found > 0 {
+			break // a batch is atomic, so it contains no record of another writer
+		}
+		if !isOwn {
+			continue
+		}
 		if _, err := tx.ExecContext(ctx, `DELETE FROM outbox WHERE n = ?`, row); err != nil {
 			return err
+		}
+		found++
+		if found == batchSize {
+			break
 		}
 	}
 	return tx.Commit()
