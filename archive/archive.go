@@ -89,6 +89,7 @@ type Archive interface {
 	// The spans lie within r and above [Floor.Deleted], and do not overlap. A span extends from the
 	// key's first to its last record in one storage block, so it can include records of other keys.
 	// Occasionally a span contains no record of the key at all, for example after an erasure.
+	// A record with several key fields is indexed under each of them, so that an erasure finds it.
 	Spans(ctx context.Context, stream evtlog.StreamName, r Range, limit int) ([]Span, error)
 }
 

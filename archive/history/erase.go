@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -125,18 +126,15 @@ func checkHole(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, 
 }
 
 // remove rewrites a segment without the records that match q, and returns their number. It writes
-// nothing if no record matches.
+// nothing if no record matches. It reads the whole segment, because a query finds only a record's first key.
 func (a *Archive) remove(ctx context.Context, s openSegment, q segment.Query) (int, error) {
-	found, err := s.Read(q)
-	if err != nil {
-		return 0, err
-	}
-	if len(found) == 0 {
-		return 0, nil
-	}
 	records, err := s.Read(segment.Query{To: evtid.Max})
 	if err != nil {
 		return 0, err
 	}
-	return len(found), a.put(ctx, s, slices.DeleteFunc(records, q.Matches))
+	kept := slices.DeleteFunc(records, func(r evtlog.Record) bool { return !q.To.Less(r.ID) && wire.IsErasedWith(r, q.Keys) })
+	if len(kept) == len(records) {
+		return 0, nil
+	}
+	return len(records) - len(kept), a.put(ctx, s, kept)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -78,12 +79,13 @@ const maxRecordsPerSpan = 256
 func keySpans(records []evtlog.Record) (keys []archive.KeySpan) {
 	index := map[string]int{}
 	for _, r := range records {
-		key := r.Key()
-		if i, seen := index[key]; seen {
-			keys[i].Last = r.ID
-		} else if key != "" {
-			index[key] = len(keys)
-			keys = append(keys, archive.KeySpan{Key: key, Span: archive.Span{First: r.ID, Last: r.ID}})
+		for key := range wire.ErasableKeys(r) {
+			if i, seen := index[key]; seen {
+				keys[i].Last = r.ID
+			} else {
+				index[key] = len(keys)
+				keys = append(keys, archive.KeySpan{Key: key, Span: archive.Span{First: r.ID, Last: r.ID}})
+			}
 		}
 	}
 	return keys

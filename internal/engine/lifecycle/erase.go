@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
@@ -43,7 +44,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	for _, key := range keys {
 		wanted[key] = true
 	}
-	matches := func(r evtlog.Record) bool { return wanted[r.Key()] }
+	matches := func(r evtlog.Record) bool { return wire.IsErasedWith(r, wanted) }
 	if _, err := s.syncedWatermark(ctx); err != nil {
 		return 0, err
 	}

@@ -253,7 +253,7 @@ func deadLetterLease(group string, id evtid.ID) string { return "dead:" + group 
 func (g *Group) WriteDeadLetter(ctx context.Context, r evtlog.Record, write func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, deadLetterTimeout)
 	defer cancel()
-	if r.Key() == "" { // it cannot be erased
+	if !wire.IsErasable(r) {
 		return write(ctx)
 	}
 	lease := LeaseKey(g.log.stream, deadLetterLease(g.name, r.ID))

@@ -143,7 +143,7 @@ func nextAppend(prev evtid.ID, records []evtlog.Record) (count, bytes int) {
 func encodeBlock(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Block {
 	b := Block{Stream: stream, Prev: prev, Last: lastID(records), Count: len(records)}
 	var keys keyList
-	if slices.ContainsFunc(records, hasKey) {
+	if slices.ContainsFunc(records, wire.IsErasable) {
 		b.form = formKeyed
 		keys = newKeyList(len(records))
 	}
@@ -160,8 +160,6 @@ func encodeBlock(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Recor
 	b.keys = keys.spans
 	return b.compress(body)
 }
-
-func hasKey(r evtlog.Record) bool { return r.Key() != "" }
 
 // withBody returns a copy of the block whose Data is its header followed by body.
 func (b Block) withBody(body []byte) Block {
@@ -231,7 +229,7 @@ func (b Block) Check() error {
 	if tooLarge {
 		return fmt.Errorf("%w: a block of %d bytes (%d records) exceeds the limit of %d bytes", archive.ErrRejected, len(b.Data), b.Count, MaxBytes)
 	}
-	if b.form&formKeyed == 0 && slices.ContainsFunc(records, hasKey) {
+	if b.form&formKeyed == 0 && slices.ContainsFunc(records, wire.IsErasable) {
 		return corruptf("the records have keys, but the header declares none")
 	}
 	return nil

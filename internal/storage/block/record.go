@@ -251,13 +251,18 @@ func newKeyList(records int) keyList {
 	return keyList{spans: make([]KeySpan, 0, n), index: make(map[KeyHash]int, n)}
 }
 
-// add extends the span of the encoded record's key. It ignores a record without a key.
+// add extends the span of each key of the encoded record, as defined by wire.ErasableKeys.
 func (l *keyList) add(id evtid.ID, record []byte) {
-	key := keyOf(record)
-	if len(key) == 0 {
-		return
+	for rest := encodedFields(record); len(rest) > 0; {
+		var key []byte
+		key, rest = cutKey(rest)
+		if len(key) > 0 {
+			l.extend(HashKey(key), id)
+		}
 	}
-	hash := HashKey(key)
+}
+
+func (l *keyList) extend(hash KeyHash, id evtid.ID) {
 	if i, seen := l.index[hash]; seen {
 		l.spans[i].Last = id
 		return
@@ -291,8 +296,19 @@ func (b Block) scan(visit func(id evtid.ID, record []byte) bool) error {
 
 // keyOf is [evtlog.Record.Key] for an encoded record.
 func keyOf(record []byte) []byte {
+	key, _ := cutKey(encodedFields(record))
+	return key
+}
+
+// encodedFields returns the names and values of an encoded record.
+func encodedFields(record []byte) []byte {
 	_, n := binary.Uvarint(record[recordHeader:])
-	for rest := record[recordHeader+max(n, 0):]; len(rest) > 0; {
+	return record[recordHeader+max(n, 0):]
+}
+
+// cutKey returns the value of the first key field, or nil if that is not a valid key, and the later fields.
+func cutKey(fields []byte) (key, rest []byte) {
+	for rest = fields; len(rest) > 0; {
 		var name, value []byte
 		name, rest = cutBytes(rest)
 		value, rest = cutBytes(rest)
@@ -302,9 +318,9 @@ func keyOf(record []byte) []byte {
 		if len(value) > evtlog.MaxKeyBytes || bytes.IndexByte(value, 0) >= 0 {
 			break
 		}
-		return value
+		return value, rest
 	}
-	return nil
+	return nil, rest
 }
 
 // cutBytes splits a uvarint-prefixed byte string off the front of b. It returns nil, nil if b is

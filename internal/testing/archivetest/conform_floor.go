@@ -122,6 +122,11 @@ func (c *conform) byKey() {
 	c.wantEnd(archive.Range{Key: "new"}, nil, "")
 	c.drop(archive.Floor{Deleted: want[4].ID})
 	c.wantEnd(archive.Range{Key: key}, want[5:], "")
+
+	twoKeys := Keyed("b", (visits+1)*apart, (visits+1)*apart)
+	twoKeys[0].Fields = append(twoKeys[0].Fields, evtlog.F(evtlog.KeyField, "second"))
+	w = c.append(w, twoKeys)
+	c.wantSpans(archive.Range{Key: "second", AtLeast: w}, 1, archive.Span{First: w, Last: w})
 }
 
 func (c *conform) wantSpans(r archive.Range, limit int, want ...archive.Span) {

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/storage/block"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -217,8 +218,9 @@ func (v memoryStream) spans(key string) []archive.Span {
 			spans = append(spans, k.Span)
 		}
 	}
+	wanted := map[string]bool{key: true}
 	for _, r := range v.records {
-		if r.Key() == key {
+		if wire.IsErasedWith(r, wanted) {
 			spans = append(spans, archive.Span{First: r.ID, Last: r.ID})
 		}
 	}
