@@ -121,6 +121,9 @@ func (s *Stream) sendAtomic(ctx context.Context, a *redislog.AtomicRequest) (pub
 	if result.Duplicate && errors.Is(err, errRemoved) && s.checkEpoch(ctx, result.Epoch) == nil {
 		return result, nil // Redis has lost nothing, so the record was archived and has expired
 	}
+	if result.Duplicate && errors.As(err, new(*evtlog.UncertainError)) {
+		s.restartWindow(ctx, a)
+	}
 	return result, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -16,10 +17,20 @@ const (
 	// erasureTimeout limits the read that checks whether the original record of a duplicate append
 	// was erased.
 	erasureTimeout = 3 * time.Second
+	// restartTimeout limits how long restartWindow delays a caller whose context has ended.
+	restartTimeout = time.Second
 )
 
 func (s *Stream) idempotencyWindow() time.Duration {
 	return cmp.Or(s.cfg.IdempotencyWindow, defaultIdempotencyWindow)
+}
+
+// restartWindow gives a retry that the archive could not confirm a new idempotency window. The original
+// record may be archived, so its window could otherwise end while the caller still has to retry.
+func (s *Stream) restartWindow(ctx context.Context, a *redislog.AtomicRequest) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restartTimeout)
+	defer cancel()
+	_ = s.redis.RestartWindow(ctx, a) // the append has failed already, and its next retry calls this again
 }
 
 // Lost implements [publisher.Log]. It reports whether the original record of a duplicate append was

@@ -193,3 +193,30 @@ func TestOpenRefusesCommitOnARedisThatEvicts(t *testing.T) {
 	_, err = rt.Open(ctx, cfg)
 	check(t, err)
 }
+
+// The record is archived, but its caller cannot learn that, and must keep retrying.
+func TestUncertainRetryRestartsTheWindow(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	cfg := archivedIn(store)
+	cfg.Durability = runtime.Commit
+	s := open(t, srv.URL(), cfg)
+	plain.first(t, s, "payment")
+	check(t, s.Close(ctx))
+	s = open(t, srv.URL(), cfg)
+	plain.first(t, s, "another")
+	const tenMinutes = 600_000
+	srv.Do("PEXPIRE", redisKeyOf("payment"), strconv.Itoa(tenMinutes))
+
+	store.SetHook(failAsUnavailable)
+	defer store.SetHook(nil)
+	wait.For(t, "a new window", func() bool {
+		brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+		defer cancel()
+		if _, _, err := sendWithoutIfLast(brief, s, "payment"); err == nil {
+			t.Fatal("the retry was confirmed without the archive")
+		}
+		ms, _ := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", redisKeyOf("payment")), ":"))
+		return ms > tenMinutes
+	})
+}

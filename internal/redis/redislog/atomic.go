@@ -341,6 +341,12 @@ func (l *Log) IsRetry(ctx context.Context, a *AtomicRequest) (bool, error) {
 	return query(ctx, l, "look up an idempotency key of", command{"EXISTS", key}, redis.Bool)
 }
 
+// RestartWindow starts the window of a's idempotency key again, unless that window has not started yet.
+func (l *Log) RestartWindow(ctx context.Context, a *AtomicRequest) error {
+	cmd := command{"PEXPIRE", IdempotencyKey(l.stream, a.Tag.Hash), millis(a.Window), "GT"}
+	return l.exec(ctx, "renew an idempotency key of", cmd, nil)
+}
+
 // Epoch returns the last epoch in which this connection found the stream ready, or "". An atomic
 // append to an archived stream that was just buffered cannot be written in any other epoch.
 func (w *Writer) Epoch() string { return w.epoch }
