@@ -17,10 +17,11 @@ if ARGV[2] ~= published then
   for _, entry in ipairs(redis.call('XRANGE', undo, '(' .. previous_id, id)) do start_windows(entry[2]) end
   redis.call('SET', KEYS[2], ARGV[2])
   redis.pcall('XADD', KEYS[3], 'MAXLEN', 1, id, 'w', '') -- rejected if it is there already
-  if #redis.call('XRANGE', undo, '(' .. id, '+', 'COUNT', 1) == 0 then
+  local oldest_kept = redis.call('XRANGE', undo, '(' .. id, '+', 'COUNT', 1)[1]
+  if not oldest_kept then
     redis.call('UNLINK', undo)
   else
-    redis.call('XTRIM', undo, 'MINID', id)
+    redis.call('XTRIM', undo, 'MINID', oldest_kept[1]) -- must name an entry (see trim_below in shared.lua)
   end
 end
 if phase ~= 'ready' then redis.call('HSET', epoch_key, 'phase', 'ready', unpack(ARGV, 5)) end

@@ -90,8 +90,8 @@ local function has_above(key, id)
   return #redis.call('XRANGE', key, '(' .. id, '+', 'COUNT', 1) > 0
 end
 
--- trim_below removes all entries below an ID, and returns their number. It is the only exact
--- trim by id, and always names an entry that exists. At another id, XTRIM can leave a node that
+-- trim_below removes all entries below an ID, and returns their number. Like every exact
+-- trim by id, it always names an entry that exists. At another id, XTRIM can leave a node that
 -- has deleted entries only, and Redis 8 cannot load a snapshot with one (redis issue 15808).
 local function trim_below(key, id)
   local oldest_kept = redis.call('XRANGE', key, id, '+', 'COUNT', 1)[1]
