@@ -203,7 +203,8 @@ func TestCompactSucceedsAfterInterruptedCompaction(t *testing.T) {
 
 	after, _ := os.ReadFile(path)
 	files, _ := os.ReadDir(filepath.Dir(path))
-	if !bytes.Contains(before, secret) || bytes.Contains(after, secret) || len(after) > len(before)/4 || len(files) != 1 {
+	limit := max(len(before)/4, 24*os.Getpagesize()) // pages have 16 KiB on Apple silicon
+	if !bytes.Contains(before, secret) || bytes.Contains(after, secret) || len(after) > limit || len(files) != 1 {
 		t.Errorf("%d bytes of %d are left in %v; with the dropped record: %t", len(after), len(before), files, bytes.Contains(after, secret))
 	}
 	store = openAt(t, path)
