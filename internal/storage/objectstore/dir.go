@@ -132,6 +132,7 @@ func (d *dirStore) Put(ctx context.Context, o Object, data []byte) error {
 		if err != nil {
 			return err
 		}
+		defer func() { _ = os.Remove(part.Name()) }() // after a failure, it would keep a copy of the records
 		_, err = part.Write(data)
 		if err := errors.Join(err, part.Sync(), part.Close(), os.MkdirAll(d.path(path.Dir(o.Name)), 0o750)); err != nil {
 			return err

@@ -26,6 +26,9 @@ func TestChangeWaitsBrieflyForAnotherProgram(t *testing.T) {
 			if err := change(t, s, o); err == nil || !strings.Contains(err.Error(), "has the file open") {
 				t.Errorf("%s while the file stays open: %v", name, err)
 			}
+			if _, err := os.Stat(filepath.Join(root, ".part")); err == nil {
+				t.Errorf("%s has left its temporary file", name)
+			}
 			time.AfterFunc(time.Second, func() { reader.Close() })
 			if err := change(t, s, o); err != nil {
 				t.Errorf("%s while the file is open for a second: %v", name, err)
