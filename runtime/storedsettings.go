@@ -37,8 +37,7 @@ func (a Admin) Settings(ctx context.Context) (Settings, error) {
 // archive, and then start the writers with the new configuration. A writer that still uses the old
 // settings stops archiving, and reports the mismatch.
 //
-// Readers can keep running. After enabling Commit, restart the consumers before the writers, because
-// a running consumer can take a minute or more to notice, and receives unarchived records meanwhile.
+// Readers and consumers can keep running. Enabling Commit takes a second, so that all of them notice.
 func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 	s := a.stream
 	switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -34,7 +35,7 @@ type Archiving interface {
 type Visibility uint8
 
 const (
-	// AllRecords means that records are handled without a check for the rest of the epoch.
+	// AllRecords means that records are handled without a check after each read.
 	AllRecords Visibility = iota
 	// AllRecordsForNow means that a writer may still choose Commit durability, so the member must ask
 	// again after each read.
@@ -63,6 +64,7 @@ var errEpochEnded = fmt.Errorf("%w: Redis may have lost data since the consumer 
 func (m *member) serve() error {
 	var interruption error
 	for {
+		m.durabilityReadAt = time.Now()
 		state, err := m.cfg.Archiving.AwaitRecovery(m.ctx)
 		if err != nil {
 			return err

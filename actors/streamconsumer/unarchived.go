@@ -30,11 +30,29 @@ type archiveWait struct {
 
 // holdOrQueue passes the deliveries of a read to the workers, or holds them for awaitArchive.
 func (m *member) holdOrQueue(deliveries []*delivery) {
+	if m.visibility == AllRecords && m.hasEpoch() {
+		m.recheckDurability()
+	}
 	if m.visibility == AllRecords {
 		m.queue(deliveries)
 		return
 	}
 	m.workers.holdUnarchived(deliveries)
+}
+
+// recheckDurability makes the member hold its records if an operator may have enabled Commit. It
+// sends at most one command per [recovery.CommitNotice].
+func (m *member) recheckDurability() {
+	now := time.Now()
+	if now.Sub(m.durabilityReadAt) < recovery.CommitNotice {
+		return
+	}
+	state, err := m.ports.log.State(m.ctx)
+	if err == nil && state.Ready() && !state.Settings.Commit {
+		m.durabilityReadAt = now
+		return
+	}
+	m.visibility = AllRecordsForNow // awaitArchive checks again, and returns any error
 }
 
 // awaitArchive checks the held records once. It checks on the connection that has read them, because

@@ -157,9 +157,8 @@ that is configured differently. Without --durability or --idempotency-window, th
 command only shows the stored settings.
 
 To change a setting, stop the stream's writers, run this command, and start the writers
-with the new configuration. If you enable commit durability, restart the consumers before
-the writers. With the in-process Redis you only need to change the configuration, which
-replaces the stored settings.`,
+with the new configuration. Consumers can keep running. With the in-process Redis you
+only need to change the configuration, which replaces the stored settings.`,
 		Example: `  evtlog stream configure shop/orders --data events
 
   # With the server stopped:

@@ -106,6 +106,24 @@ func TestRunningReadersLearnOfCommit(t *testing.T) {
 	}
 }
 
+func TestRunningConsumerLearnsOfCommit(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	b.reopenWith(0)
+	ids := make(chan evtlog.ID, 100)
+	c := evtlogtest.Consume(t, b.openReader(nil).Group("credit"), func(_ context.Context, d evtlog.Delivery) error {
+		ids <- d.ID
+		return nil
+	}, runtime.ConsumerConfig{MinIdle: time.Hour, Block: time.Hour}) // no periodic check reveals the change
+	b.expectNext(ids, b.first)
+	b.check(c.Drain(wait.Context(t)))
+	b.reopenWith(runtime.Commit)
+	id := b.stallAndGiveUp(b.pay)
+	b.expectHeld(c, ids)
+	b.archive.outcome <- nil
+	b.expectNext(ids, id)
+}
+
 func TestReadersSkipARecordTooLargeToArchive(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)

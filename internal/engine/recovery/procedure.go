@@ -198,6 +198,9 @@ func (p *procedure) finish(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := p.giveCommitNotice(ctx); err != nil {
+		return err
+	}
 	if p.settings != p.archived.Settings {
 		if err := p.cfg.Snapshots.StoreSettings(ctx, p.state, p.archived.Settings, p.settings); err != nil {
 			return &RequestError{"store the stream's settings in the archive", err}
