@@ -17,8 +17,6 @@ const (
 	clockInterval = time.Second
 	// maxClockLead limits the result of clockLead.
 	maxClockLead = 16 // ms
-	// aheadLimit is how far IDs may be ahead of the Redis clock before the publisher is degraded.
-	aheadLimit = time.Minute
 )
 
 // idAllocator generates ascending record IDs from the Redis clock and the process's writer number.
@@ -152,14 +150,4 @@ func (a *idAllocator) observeClock(server, sent time.Time) {
 		a.cfg.Logger.Warn("ignoring jump of the Redis clock", "stream", a.stream, "reported", server, "expected", a.clock.Now())
 	}
 	a.lastClockRead = a.clock.Now().UnixMilli()
-}
-
-// checkSkew returns an error if the stream's newest ID is far ahead of the Redis clock. Appends
-// still succeed, but reads by time find the records at the wrong time.
-func (a *idAllocator) checkSkew(newest evtid.ID) error {
-	ahead := time.Duration(newest.UnixMilli()-a.ms) * time.Millisecond
-	if ahead <= aheadLimit {
-		return nil
-	}
-	return fmt.Errorf("the IDs of %s are %s ahead of the Redis clock, so new records carry future timestamps; correct the clock if it is slow", a.stream, ahead.Round(time.Second))
 }

@@ -261,9 +261,8 @@ func TestStrictRejectsOvertakenRecord(t *testing.T) {
 	}
 }
 
-// Appends continue if the stream's highest ID is hours ahead of the clock, but the publisher
-// reports a fault.
-func TestIDsFarAheadOfClockAreReported(t *testing.T) {
+// Appends continue if the stream's highest ID is hours ahead of the clock.
+func TestAppendsContinueAboveAFutureID(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	b := startWithLongTimeout(t, server, publisher.Config{})
@@ -275,10 +274,6 @@ func TestIDsFarAheadOfClockAreReported(t *testing.T) {
 	if id := appendAll(t, b, 5)[0]; !ahead.Less(id) || id.UnixMilli() > ahead.UnixMilli()+100 {
 		t.Errorf("%s follows the top %s", id.Entry(), ahead.Entry())
 	}
-	wait.For(t, "it is reported", func() bool {
-		err := b.system.Tree()[0].Err
-		return err != nil && strings.Contains(err.Error(), "ahead of the Redis clock")
-	})
 }
 
 // Redis closes a connection that exceeds its query buffer limit. Only the oversized record fails.

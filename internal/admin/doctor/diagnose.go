@@ -170,7 +170,7 @@ type streamFacts struct {
 func diagnoseStream(f streamFacts) []Diagnosis {
 	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%s in Redis, last ID %s", quantity(f.info.Length, "record"), idAndTime(f.info.Last))}
 	if ahead := f.info.Last.Time().Sub(f.now); !f.info.Last.IsZero() && ahead > clockSkewFailure {
-		d = failed(d.Check, fmt.Sprintf("the last ID %s is %s ahead of the local clock, so new records receive future timestamps and reads by time can miss them", f.info.Last, ahead.Round(time.Second)), "synchronize the clocks of this machine and all writers with NTP")
+		d = failed(d.Check, fmt.Sprintf("the last ID %s is %s ahead of the local clock, so new records receive future timestamps and reads by time can miss them", f.info.Last, ahead.Round(time.Second)), `synchronize the clocks with NTP, and if they are correct, see "Record timestamps are wrong" in docs/operate/monitoring.md`)
 	}
 	list := []Diagnosis{d}
 	if f.hasArchive {

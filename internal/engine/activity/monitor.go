@@ -3,6 +3,7 @@ package activity
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -15,8 +16,8 @@ import (
 )
 
 // Monitor is the actor that checks an active stream for changes once a second. It is reported as
-// degraded while Redis is unavailable. While the stream is idle, the Monitor sleeps and the
-// [IdleMonitor] takes over.
+// degraded while Redis is unavailable, and while the stream's IDs are far ahead of the clock. While the
+// stream is idle, the Monitor sleeps and the [IdleMonitor] takes over.
 type Monitor struct {
 	Log     *redislog.Log
 	Tracker *Tracker
@@ -85,6 +86,34 @@ func (m *Monitor) check(ctx context.Context) error {
 	} else if m.Source != nil && m.checks%checksPerCycle == 0 {
 		m.Tracker.wake()
 	}
+	if err := m.prune(ctx, summary); err != nil {
+		return err
+	}
+	return m.checkClock(ctx, summary.Last)
+}
+
+// aheadLimit is how far a stream's IDs may be ahead of the Redis clock before the stream is degraded.
+const aheadLimit = time.Minute
+
+// checkClock returns an error if the stream's last ID is far ahead of the Redis clock. IDs never
+// decrease, so every new record then has a future timestamp, even if the clock is correct by now.
+func (m *Monitor) checkClock(ctx context.Context, last evtid.ID) error {
+	if last.IsZero() {
+		return nil
+	}
+	now, err := m.Log.Time(ctx)
+	if err != nil {
+		return err
+	}
+	if last.Time().Sub(now) <= aheadLimit {
+		return nil
+	}
+	return WaitingError{Reason: fmt.Errorf("the IDs of %s have reached %s, far ahead of the Redis clock, so delays, expiry and reads by time are wrong for new records; "+
+		`correct the clock if it is slow, or see "Record timestamps are wrong" in docs/operate/monitoring.md`, m.Log.Stream(), last.Time().UTC().Format("2006-01-02 15:04 MST"))}
+}
+
+// prune does the work of [Monitor.Prune].
+func (m *Monitor) prune(ctx context.Context, summary redislog.Summary) error {
 	if !m.Prune {
 		return nil
 	}

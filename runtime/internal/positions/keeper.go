@@ -354,15 +354,14 @@ func (k *Keeper) appendSnapshot(ctx context.Context, prev evtid.ID, records []ev
 	if err != nil {
 		return err
 	}
-	if prev.IsZero() || sameMinute(prev, records[0].ID) {
+	// Compare with the clock, because IDs that a wrong clock has moved into the future stay in one minute.
+	if prev.IsZero() || sameMinute(prev.Time(), time.Now()) {
 		return nil
 	}
 	return k.cfg.Archive.Drop(ctx, name, archive.Floor{Deleted: prev})
 }
 
-func sameMinute(a, b evtid.ID) bool {
-	return a.Time().Truncate(time.Minute).Equal(b.Time().Truncate(time.Minute))
-}
+func sameMinute(a, b time.Time) bool { return a.Truncate(time.Minute).Equal(b.Truncate(time.Minute)) }
 
 // A process without the archive cannot store a snapshot, so it requests one by incrementing the
 // version in Redis. The next cycle of any Keeper then stores a snapshot and confirms it in Redis.
