@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
@@ -32,8 +31,9 @@ import (
 // records are in a bucket that the archive was not configured with. A temporary outage of the
 // archive or the bucket does not make Open fail.
 //
-// Open also returns a ConfigError if a writer disagrees with the stream's stored [Settings], or if
-// an archived stream has neither an archive nor [StreamConfig.ExternalArchive]. It refuses [Commit]
+// Open also returns a ConfigError if a writer disagrees with the stream's stored [Settings], if a new
+// or shorter [StreamConfig.Expire] would delete existing records, or if an archived stream has
+// neither an archive nor [StreamConfig.ExternalArchive]. It refuses [Commit]
 // durability in the same way if the maxmemory-policy of Redis is known to evict keys.
 //
 // In a data directory, Open waits if an operator's command is appending to the stream or deleting
@@ -95,6 +95,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		s.positions = s.newPositions()
 	}
 	s.recovery = s.newRecoverer(source)
+	s.expiry = s.newExpiryPolicy()
 	s.reader = logreader.New(cfg.Name, redis, s.recovery, cfg.Archive)
 	if cfg.Archive != nil {
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
@@ -124,6 +125,9 @@ func (s *Stream) open(ctx context.Context) error {
 		if err := s.rt.bucketCheck.Run(ctx, s.archive, s.name); err != nil {
 			return err
 		}
+	}
+	if err := s.adoptExpire(ctx); err != nil {
+		return err
 	}
 	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: s.role == writerRole}
 	monitor.Init()
@@ -180,35 +184,7 @@ func (s *Stream) upkeepSpecs() []supervise.Spec {
 	if s.rt.isTemporary() {
 		return nil
 	}
-	return lifecycle.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload)
-}
-
-// openExpiryTimeout limits how long a slow or unavailable archive delays the opening of a stream with Expire.
-const openExpiryTimeout = 5 * time.Second
-
-// expireAtOpen removes the records and dead letters that expired while no process had the stream open,
-// so that the first readers and consumers do not receive them. After a failure, the regular expiry takes over.
-func (s *Stream) expireAtOpen(ctx context.Context) {
-	if s.cfg.Expire == 0 {
-		return
-	}
-	for _, stream := range []*Stream{s, s.Dead()} {
-		expire := func(ctx context.Context) error { return stream.expireIfDue(ctx, s.cfg.Expire) }
-		if err := s.rt.firstExpiries.run(ctx, openExpiryTimeout, expire); err != nil {
-			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "err", err)
-		}
-	}
-}
-
-func (s *Stream) expireIfDue(ctx context.Context, expire time.Duration) error {
-	due, err := s.tiers().MayHaveExpired(ctx, expire)
-	if err != nil {
-		return err
-	}
-	if !due {
-		return nil
-	}
-	return s.tiers().Expire(ctx, expire)
+	return lifecycle.Specs(s.expiry, s.prepareDeadStreams, &s.firstUpload)
 }
 
 // checkAdoption rejects an adopted stream whose oldest records cannot be archived.

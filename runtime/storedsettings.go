@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
@@ -18,6 +19,10 @@ type Settings struct {
 	Commit bool
 	// IdempotencyWindow is the value of [StreamConfig.IdempotencyWindow].
 	IdempotencyWindow time.Duration
+	// Expire is the value of [StreamConfig.Expire]. No writer deletes a younger record, and with zero, no
+	// writer deletes any. With any Redis, Open replaces this setting, unless the writer's value is new or
+	// shorter and would delete existing records. A process without the archive always reads zero.
+	Expire time.Duration
 }
 
 // Settings returns the stream's stored settings. The result is the zero value if the stream has no
@@ -27,15 +32,23 @@ func (a Admin) Settings(ctx context.Context) (Settings, error) {
 	if err != nil {
 		return Settings{}, fmt.Errorf("cannot read the settings of %s: %w", a.stream.name, err)
 	}
-	return Settings{Commit: stored.Commit, IdempotencyWindow: stored.Window}, nil
+	var expiry lifecycle.StoredExpiry
+	if a.stream.archive != nil {
+		expiry, err = a.stream.positions.Expiry(ctx)
+		if err != nil {
+			return Settings{}, fmt.Errorf("cannot read the expiry of %s: %w", a.stream.name, err)
+		}
+	}
+	return Settings{Commit: stored.Commit, IdempotencyWindow: stored.Window, Expire: expiry.Expire}, nil
 }
 
 // ChangeSettings replaces the stream's stored settings, and creates the stream if necessary. A zero
-// IdempotencyWindow means the default of five minutes.
+// IdempotencyWindow means the default of five minutes. A new or shorter Expire lets the next writer
+// with that value permanently delete the older records, so call [Admin.PreviewExpire] first.
 //
 // Stop the stream's writers, call ChangeSettings on a stream that was opened with ReadOnly and the
 // archive, and then start the writers with the new configuration. A writer that still uses the old
-// settings stops archiving, and reports the mismatch.
+// durability or idempotency window stops archiving, and reports the mismatch.
 //
 // Readers and consumers can keep running. Enabling Commit takes a second, so that all of them notice.
 func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
@@ -50,9 +63,15 @@ func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 	case to.IdempotencyWindow < 0:
 		return configError("IdempotencyWindow", to.IdempotencyWindow, "must not be negative")
 	}
+	if err := checkExpire(to.Expire, true); err != nil {
+		return err
+	}
 	next := redislog.Settings{Commit: to.Commit, Window: cmp.Or(to.IdempotencyWindow, defaultIdempotencyWindow)}
 	if err := s.recovery.ChangeSettings(ctx, next); err != nil {
 		return fmt.Errorf("cannot change the settings of %s: %w", s.name, err)
+	}
+	if err := lifecycle.ConfirmExpire(ctx, s.positions, to.Expire); err != nil {
+		return fmt.Errorf("cannot change the expiry of %s: %w", s.name, err)
 	}
 	return nil
 }

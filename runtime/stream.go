@@ -109,6 +109,7 @@ type streamArchive struct {
 	archiver    *archiver.Archiver
 	waiters     *archivewait.Waiters
 	positions   *positions.Keeper
+	expiry      *lifecycle.Policy
 	firstUpload lifecycle.FirstUpload
 }
 

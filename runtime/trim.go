@@ -108,8 +108,12 @@ func (s *Stream) removeAgedRecords(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	cutoff, err := s.expiry.Cutoff(ctx)
+	if err != nil {
+		return err
+	}
 	for _, part := range append([]lifecycle.Stream{s.tiers()}, dead...) {
-		if err := part.Expire(ctx, s.cfg.Expire); err != nil {
+		if err := part.Expire(ctx, cutoff); err != nil {
 			return err
 		}
 	}

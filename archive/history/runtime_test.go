@@ -224,6 +224,12 @@ func TestExpiryReachesEveryTier(t *testing.T) {
 				check(s.Upload(s.ctx, stream))
 			}
 			cfg.Expire = 24 * time.Hour
+			operator := must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: cfg.Archive, ReadOnly: true}))
+			if n := must(operator.Admin().PreviewExpire(s.ctx, cfg.Expire)); n != 4 {
+				t.Errorf("the preview counts %d records and dead letters, want 4", n)
+			}
+			check(operator.Admin().ChangeSettings(s.ctx, runtime.Settings{Expire: cfg.Expire}))
+			check(operator.Close(s.ctx))
 			s.orders = must(s.rt.Open(s.ctx, cfg))
 			wait.For(t, "the expiry", func() bool { return must(s.Floor(s.ctx, stream+".dead")).Deleted == id(2) })
 			s.checkWindow(evtid.ID{}, evtid.ID{})

@@ -60,7 +60,7 @@ func runsOnRedisAlone(cmd *cobra.Command) bool {
 	if !flags.Changed("data") {
 		return true
 	}
-	needsStoredData := cmd.Name() == "erase" || cmd.Name() == "trim" || cmd.Name() == "restore" || flags.Changed("id") || flags.Changed("records")
+	needsStoredData := cmd.Name() == "erase" || cmd.Name() == "trim" || cmd.Name() == "restore" || flags.Changed("id") || flags.Changed("records") || flags.Changed("expire")
 	isExample := slices.Contains([]string{"shop/orders", "shop/orders mail"}, strings.Join(flags.Args(), " "))
 	return isExample && !needsStoredData && cmd.Flag("data").Value.String() == "events"
 }

@@ -80,6 +80,34 @@ func TestStreamConfigure(t *testing.T) {
 	}
 }
 
+func TestExpireThatDeletesNeedsConfirmation(t *testing.T) {
+	t.Parallel()
+	dir := dirWithRecordAt(t, time.Now().Add(-48*time.Hour))
+	short := runtime.StreamConfig{Expire: time.Hour}
+	wantRefusal := func() {
+		t.Helper()
+		if err := runWriter(t, dir, "", short); !errors.As(err, new(*evtlog.ConfigError)) {
+			t.Fatalf("a writer that would delete the record got %v", err)
+		}
+		wantExit(t, exitOK, "ada", "", "replay", "q/s", "--data", dir)
+	}
+	wantRefusal()
+	mustRunWriter(t, dir, "", runtime.StreamConfig{Expire: 100 * time.Hour})
+	wantExit(t, exitOK, "100h", "", "stream", "configure", "q/s", "--data", dir)
+	wantExit(t, exitUsage, "--yes", "", "stream", "configure", "q/s", "--data", dir, "--expire", "1h")
+	wantExit(t, exitOK, "1 record,", "", "stream", "configure", "q/s", "--data", dir, "--expire", "1h", "--dry-run")
+	wantRefusal()
+
+	wantExit(t, exitOK, "1 record,", "", "stream", "configure", "q/s", "--data", dir, "--expire", "1h", "--yes")
+	wantExit(t, exitOK, "", "1", "append", "q/s", "--data", dir) // a command keeps the setting
+	mustRunWriter(t, dir, "", short)
+	if out := wantExit(t, exitOK, "", "", "replay", "q/s", "--data", dir); strings.Contains(out, "ada") || strings.Count(out, "\n") != 3 {
+		t.Errorf("want only the three new records:\n%s", out)
+	}
+	mustRunWriter(t, dir, "", runtime.StreamConfig{})
+	wantExit(t, exitOK, "never", "", "stream", "configure", "q/s", "--data", dir)
+}
+
 func TestAppendLeavesTheSettingsToTheProgram(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"", redistest.Start(t).URL()} {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +16,6 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/doctor"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/keyspace"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) streamCommand() *cobra.Command {
@@ -148,18 +148,25 @@ func (a *app) streamConfigureCommand() *cobra.Command {
 		names      arguments
 		configure  operation.Configure
 		durability string
+		expire     time.Duration
+		yes        bool
 	)
 	cmd := &cobra.Command{
 		Use:   "configure",
 		Short: "Show or change the stored settings of a stream",
 		Long: `An archived stream stores its durability and its idempotency window, and rejects a writer
-that is configured differently. Without --durability or --idempotency-window, this
-command only shows the stored settings.
+that is configured differently. Without a new value, this command only shows the stored
+settings.
 
 To change a setting, stop the stream's writers, run this command, and start the writers
 with the new configuration. Consumers can keep running. With the in-process Redis you
-only need to change the configuration, which replaces the stored settings.`,
+only need to change the configuration, which replaces the stored settings.
+
+The stream also stores its expiry. With any Redis, a writer is rejected if a new or
+shorter expiry would delete existing records. Count those records with --expire and
+--dry-run, and confirm with --yes. The next writer with that expiry deletes them.`,
 		Example: `  evtlog stream configure shop/orders --data events
+  evtlog stream configure shop/orders --data events --expire 90d --dry-run
 
   # With the server stopped:
   evtlog stream configure shop/orders --data events --durability commit`,
@@ -176,40 +183,63 @@ only need to change the configuration, which replaces the stored settings.`,
 					return err
 				}
 			}
+			if cmd.Flags().Changed("expire") {
+				if configure.DryRun == yes {
+					return usageError(errors.New("--expire lets writers delete records permanently; pass either --yes to confirm or --dry-run to preview the change"))
+				}
+				configure.Expire = &expire
+			}
 			settings, err := execute(cmd.Context(), a, configure)
 			if err != nil {
 				return err
 			}
-			return a.showSettings(names.stream, settings)
+			return a.showSettings(configure, settings)
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
 	cmd.Flags().StringVar(&durability, "durability", "", "new `durability`: commit, or default (which also allows batch durability)")
 	cmd.Flags().DurationVar(&configure.IdempotencyWindow, "idempotency-window", 0, "how long an idempotency key is remembered, such as 5m or 1d")
+	cmd.Flags().DurationVar(&expire, "expire", 0, "age at which records are deleted, such as 90d, or 0 for never")
+	cmd.Flags().BoolVar(&configure.DryRun, "dry-run", false, "show what would happen without changing anything")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm a change of --expire")
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "store the settings in")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// settingsView is the output of "stream configure". Both settings are "" if none are stored.
+// settingsView is the output of "stream configure". A setting is "" if it is unknown or not stored.
 type settingsView struct {
 	Stream            evtlog.StreamName `json:"stream"`
 	Durability        string            `json:"durability"`
 	IdempotencyWindow string            `json:"idempotency_window"`
+	Expire            string            `json:"expire"`
+	Expiring          *int64            `json:"expiring_records,omitempty"`
+	DryRun            bool              `json:"dry_run"`
 }
 
-func (a *app) showSettings(stream evtlog.StreamName, s runtime.Settings) error {
-	v := settingsView{Stream: stream}
-	if s != (runtime.Settings{}) {
+func (a *app) showSettings(op operation.Configure, s operation.Configured) error {
+	v := settingsView{Stream: op.Stream, DryRun: op.DryRun}
+	if s.IdempotencyWindow != 0 {
 		v.Durability, v.IdempotencyWindow = "default", s.IdempotencyWindow.String()
 	}
 	if s.Commit {
 		v.Durability = "commit"
 	}
-	return a.printObject(v, [][2]string{
-		{"stream", string(stream)}, {"durability", cmp.Or(v.Durability, "not stored")}, {"idempotency window", cmp.Or(v.IdempotencyWindow, "not stored")},
-	})
+	if s.Expire != 0 {
+		v.Expire = s.Expire.String()
+	} else if s.HasArchive {
+		v.Expire = "never"
+	}
+	rows := [][2]string{
+		{"stream", string(op.Stream)}, {"durability", cmp.Or(v.Durability, "not stored")}, {"idempotency window", cmp.Or(v.IdempotencyWindow, "not stored")},
+		{"expire", cmp.Or(v.Expire, "unknown; "+doctor.CountInArchive)},
+	}
+	if op.Expire != nil {
+		v.Expiring = &s.Expiring
+		rows = append(rows, [2]string{outcomeLabel(!op.DryRun, "will delete", "would delete"), quantity(s.Expiring, "record") + ", including dead letters"})
+	}
+	return a.printObject(v, rows)
 }
 
 // trimmedView is the output of "stream trim".

@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -90,7 +91,9 @@ func TestExpiryRemovesRecordsThatWait(t *testing.T) {
 				t.Fatal("the catch-up stream lacks the records")
 			}
 
-			p = w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
+			cfg := runtime.StreamConfig{Name: name, Archive: w.store, Expire: day}
+			must(t, fixture.ConfirmExpire(w.ctx, w.redis.URL(), cfg))
+			p = w.open(cfg)
 			wait.For(t, "the expiry", func() bool { return !slices.ContainsFunc(expired, w.inCatchUpStream) })
 			h = w.handler(short)
 			p.consume(h, short)

@@ -41,12 +41,12 @@ func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
 		delay  time.Duration
 		text   string
 	}{
-		{runtime.StreamConfig{Archive: w.store, Expire: day}, day, "expire after 24h"},
 		{runtime.StreamConfig{Retention: evtlog.KeepFor(day)}, day, "trimmed after 24h"},
 		{runtime.StreamConfig{Retention: evtlog.KeepLast(1000)}, short, "keeps only 1000 records"},
 		{runtime.StreamConfig{}, -time.Second, "negative"},
 		{runtime.StreamConfig{Retention: evtlog.KeepFor(2 * day)}, day, ""},
 		{runtime.StreamConfig{Retention: evtlog.KeepLast(1)}, runtime.NoDelay, ""},
+		{runtime.StreamConfig{Archive: w.store, Expire: day}, day, "expire after 24h"},
 		{runtime.StreamConfig{Archive: w.store, Retention: evtlog.KeepFor(time.Hour), Expire: 2 * day}, day, ""},
 	} {
 		p := w.open(c.stream)

@@ -103,10 +103,18 @@ func (s *shop) erase() {
 	}
 }
 
+// confirmExpire returns the configuration of a writer that may delete records after a day.
+func (s *shop) confirmExpire() runtime.StreamConfig {
+	s.t.Helper()
+	cfg := runtime.StreamConfig{Name: s.Name(), Archive: s.store, Expire: 24 * time.Hour}
+	check(s.t, fixture.ConfirmExpire(s.ctx, s.redis.URL(), cfg))
+	return cfg
+}
+
 func (s *shop) expire() {
 	s.t.Helper()
 	check(s.t, errors.Join(s.ArchiveAndTrim(s.ctx), s.Dead().ArchiveAndTrim(s.ctx)))
-	s.open(runtime.StreamConfig{Name: s.Name(), Expire: 24 * time.Hour})
+	s.open(s.confirmExpire())
 	wait.For(s.t, "the expiry of all copies", func() bool { return len(s.copies()) == 0 })
 }
 
@@ -425,9 +433,10 @@ func TestRecordsThatExpiredDuringAStopAreNotDelivered(t *testing.T) {
 	put(t, s.Stream, "bob")
 	check(t, s.ArchiveAndTrim(s.ctx))
 	check(t, s.Close(s.ctx))
+	cfg := s.confirmExpire()
 	s.redis.Do("FLUSHALL") // the in-process Redis is empty at every start
 
-	reopened := s.open(runtime.StreamConfig{Name: name, Expire: 24 * time.Hour})
+	reopened := s.open(cfg)
 	floor, err := s.store.Floor(s.ctx, name)
 	check(t, err)
 	if floor.Deleted.Less(id) {

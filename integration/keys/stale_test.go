@@ -23,6 +23,7 @@ import (
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -285,7 +286,9 @@ func TestFollowersDoNotReturnExpiredRecords(t *testing.T) {
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store})
 	reached, after := p.buffer(srv, p.Stream)
 	reached(put(t, p.Stream, "ada"))
-	open(t, srv.URL(), runtime.StreamConfig{Archive: store, Expire: time.Second})
+	cfg := runtime.StreamConfig{Name: name, Archive: store, Expire: time.Second}
+	check(t, fixture.ConfirmExpire(ctx, srv.URL(), cfg))
+	open(t, srv.URL(), cfg)
 	wait.For(t, "a follower gets a gap", func() bool {
 		for _, err := range runtime.FollowPages(ctx, p, after) {
 			return errors.Is(err, evtlog.ErrGap)

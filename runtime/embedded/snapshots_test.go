@@ -265,7 +265,11 @@ func TestExpiryRemovesSnapshotsInAProgramWithoutEntities(t *testing.T) {
 	t.Parallel()
 	dir := dirWithSnapshot(t)
 	_, rt := startDirectory(t, dir, datadir.Serve)
-	_, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, Expire: time.Second})
+	s, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, ReadOnly: true})
+	check(t, err)
+	check(t, s.Admin().ChangeSettings(wait.Context(t), runtime.Settings{Commit: true, Expire: time.Second}))
+	check(t, s.Close(wait.Context(t)))
+	_, err = rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, Expire: time.Second})
 	check(t, err)
 	wait.For(t, "the removal of the snapshot", func() bool { return len(snapshotFiles(t, dir)) == 0 })
 }

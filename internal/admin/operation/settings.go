@@ -20,48 +20,88 @@ func OpenAsStored(ctx context.Context, rt *runtime.Runtime, cfg runtime.StreamCo
 // [runtime.Admin.ChangeSettings].
 type Configure struct {
 	Stream evtlog.StreamName
-	// A nil Commit or a zero IdempotencyWindow leaves that setting unchanged.
+	// A nil Commit, a nil Expire or a zero IdempotencyWindow leaves that setting unchanged.
 	Commit            *bool
+	Expire            *time.Duration
 	IdempotencyWindow time.Duration
+	DryRun            bool
 }
 
-func (op Configure) onlyReads() bool { return op.Commit == nil && op.IdempotencyWindow == 0 }
+// Configured is the result of [Configure].
+type Configured struct {
+	runtime.Settings
+	// HasArchive is false if Expire is unknown, because only the archive stores it.
+	HasArchive bool
+	// Expiring is the number of records and dead letters that are older than [Configure.Expire].
+	Expiring int64
+}
+
+func (op Configure) onlyShows() bool {
+	return op.Commit == nil && op.Expire == nil && op.IdempotencyWindow == 0
+}
 
 // Needs implements [Request].
-func (op Configure) Needs() Permission { return Change.unlessDryRun(op.onlyReads()) }
+func (op Configure) Needs() Permission {
+	if op.Expire != nil {
+		return Remove.unlessDryRun(op.DryRun)
+	}
+	return Change.unlessDryRun(op.DryRun || op.onlyShows())
+}
 
 // Run implements [Operation].
-func (op Configure) Run(ctx context.Context, sys *System) (runtime.Settings, error) {
-	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (runtime.Settings, error) {
+func (op Configure) Run(ctx context.Context, sys *System) (Configured, error) {
+	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Configured, error) {
 		if err := CheckExists(ctx, s); err != nil {
-			return runtime.Settings{}, err
+			return Configured{}, err
 		}
-		if err := op.change(ctx, s.Admin()); err != nil {
-			return runtime.Settings{}, err
+		admin := s.Admin()
+		if err := op.check(admin); err != nil {
+			return Configured{}, err
 		}
-		return s.Admin().Settings(ctx)
+		result, err := op.plan(ctx, admin)
+		if err != nil {
+			return Configured{}, err
+		}
+		if op.DryRun || op.onlyShows() {
+			return result, nil
+		}
+		if err := admin.ChangeSettings(ctx, result.Settings); err != nil {
+			return Configured{}, err
+		}
+		result.Settings, err = admin.Settings(ctx)
+		return result, err
 	})
 }
 
-func (op Configure) change(ctx context.Context, admin runtime.Admin) error {
+func (op Configure) check(admin runtime.Admin) error {
 	reject := func(reason, hint string) error {
 		return &evtlog.ConfigError{Field: "stream", Value: string(op.Stream), Reason: reason, Hint: hint}
 	}
 	switch {
-	case op.onlyReads():
+	case op.onlyShows():
 		return nil
 	case admin.Archive() == nil:
 		return reject("settings are stored in the archive", "specify the archive with --data, --archive or --nodes")
-	case !admin.ReadOnly():
+	case !admin.ReadOnly() && !op.DryRun:
 		return reject("the running server or program is writing the stream", "stop it, and run the command with --data, --archive or --nodes")
 	}
+	return nil
+}
+
+// plan returns what the change would result in.
+func (op Configure) plan(ctx context.Context, admin runtime.Admin) (Configured, error) {
 	settings, err := admin.Settings(ctx)
 	if err != nil {
-		return err
+		return Configured{}, err
 	}
+	result := Configured{Settings: settings, HasArchive: admin.Archive() != nil}
+	result.IdempotencyWindow = cmp.Or(op.IdempotencyWindow, settings.IdempotencyWindow)
 	if op.Commit != nil {
-		settings.Commit = *op.Commit
+		result.Commit = *op.Commit
 	}
-	settings.IdempotencyWindow = cmp.Or(op.IdempotencyWindow, settings.IdempotencyWindow)
-	return admin.ChangeSettings(ctx, settings)
+	if op.Expire != nil {
+		result.Expire = *op.Expire
+		result.Expiring, err = admin.PreviewExpire(ctx, *op.Expire)
+	}
+	return result, err
 }

@@ -37,7 +37,8 @@ type historyActor struct {
 	self               *supervise.Self
 	stream             Stream
 	deadStreams        func(context.Context) ([]Stream, error)
-	expire, interval   time.Duration
+	policy             *Policy
+	interval           time.Duration
 	owner              string
 	failures           int
 	lastCycleSucceeded bool
@@ -46,8 +47,9 @@ type historyActor struct {
 type tick struct{}
 
 // Specs returns the actor that expires and uploads a stream and its dead-letter streams, which it
-// lists with deadStreams in each cycle. It returns none if expire is zero and there is no bucket.
-func Specs(stream Stream, deadStreams func(context.Context) ([]Stream, error), expire time.Duration, first *FirstUpload) []supervise.Spec {
+// lists with deadStreams in each cycle. It returns none if Expire is zero and there is no bucket.
+func Specs(policy *Policy, deadStreams func(context.Context) ([]Stream, error), first *FirstUpload) []supervise.Spec {
+	stream, expire := policy.Stream, policy.Expire
 	interval := expiryStep(expire)
 	b, hasBucket := stream.Archive.(tier.BucketArchive)
 	if hasBucket && (expire == 0 || b.UploadEvery() < interval) {
@@ -61,7 +63,7 @@ func Specs(stream Stream, deadStreams func(context.Context) ([]Stream, error), e
 		if hasBucket {
 			first.actor.Store(self.Component)
 		}
-		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, expire: expire, interval: interval, owner: owner}
+		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, policy: policy, interval: interval, owner: owner}
 	}}}
 }
 
@@ -109,9 +111,10 @@ func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
 	if !held && k.lastCycleSucceeded { // after a failure, retry even without the lease
 		return min(k.interval, maxDelay), nil
 	}
-	dead, err := k.deadStreams(ctx) // even after an error, process the streams that are known
+	dead, err := k.deadStreams(ctx)           // even after an error, process the streams that are known
+	cutoff, undecided := k.policy.Cutoff(ctx) // after an error, nothing expires, but uploads continue
 	for _, s := range append([]Stream{k.stream}, dead...) {
-		failure := errors.Join(s.Expire(ctx, k.expire), s.upload(ctx))
+		failure := errors.Join(undecided, s.Expire(ctx, cutoff), s.upload(ctx))
 		if failure != nil && err == nil {
 			err = fmt.Errorf("the archive of %s will keep growing: %w", s.name(), failure)
 		}
@@ -120,6 +123,9 @@ func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
 		return k.backOff(maxDelay), err
 	}
 	k.failures = 0
+	if k.policy.isWaiting() {
+		return min(k.interval, probationStep), nil
+	}
 	return k.interval, nil
 }
 
@@ -129,20 +135,20 @@ func (k *historyActor) backOff(limit time.Duration) time.Duration {
 	return min(k.interval, limit, time.Second<<min(k.failures-1, 5))
 }
 
-// Expire removes the records that are older than expire from Redis, the archive and all consumer
-// groups. If expire is zero, nothing is removed.
-func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
-	if expire == 0 {
+// Expire removes the records up to cutoff from Redis, the archive and all consumer groups. Get
+// cutoff from [Policy.Cutoff]. If it is zero, nothing is removed.
+func (s Stream) Expire(ctx context.Context, cutoff evtid.ID) error {
+	if cutoff.IsZero() {
 		return nil
 	}
-	if err := s.expireRecords(ctx, expire); err != nil {
+	if err := s.expireRecords(ctx, cutoff); err != nil {
 		return err
 	}
-	return s.expireCopies(ctx, expire)
+	return s.expireCopies(ctx, cutoff)
 }
 
-// MayHaveExpired reports whether the archive may contain records that are older than expire, which must be positive.
-func (s Stream) MayHaveExpired(ctx context.Context, expire time.Duration) (bool, error) {
+// MayHaveExpired reports whether the archive may contain records up to cutoff.
+func (s Stream) MayHaveExpired(ctx context.Context, cutoff evtid.ID) (bool, error) {
 	watermark, err := s.Archive.Watermark(ctx, s.name())
 	if err != nil {
 		return false, err
@@ -151,12 +157,12 @@ func (s Stream) MayHaveExpired(ctx context.Context, expire time.Duration) (bool,
 	if err != nil {
 		return false, err
 	}
-	return f.Deleted.Less(evtid.Earlier(watermark, newestExpiredID(s.Redis.Clock().Now(), expire))), nil
+	return f.Deleted.Less(evtid.Earlier(watermark, cutoff)), nil
 }
 
 // expireRecords removes the expired records from Redis and the archive.
-func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
-	due, err := s.MayHaveExpired(ctx, expire)
+func (s Stream) expireRecords(ctx context.Context, cutoff evtid.ID) error {
+	due, err := s.MayHaveExpired(ctx, cutoff)
 	if err != nil {
 		return err
 	}
@@ -164,10 +170,6 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 		return nil
 	}
 	f, err := s.Archive.Floor(ctx, s.name())
-	if err != nil {
-		return err
-	}
-	cutoff, err := s.cutoff(ctx, expire)
 	if err != nil {
 		return err
 	}
@@ -208,19 +210,9 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	return nil
 }
 
-// cutoff returns the newest ID that has expired according to both Redis's clock and this process's
-// clock, so that one clock jumping ahead cannot delete records early.
-func (s Stream) cutoff(ctx context.Context, expire time.Duration) (evtid.ID, error) {
-	server, err := s.Redis.Time(ctx)
-	if err != nil {
-		return evtid.ID{}, err
-	}
-	return evtid.Earlier(newestExpiredID(server, expire), newestExpiredID(s.Redis.Clock().Now(), expire)), nil
-}
-
 // expireCopies removes the consumer groups' copies of expired records. It uses the archive's stored
 // floor, so that it also completes the work of an earlier cycle that failed.
-func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
+func (s Stream) expireCopies(ctx context.Context, cutoff evtid.ID) error {
 	f, err := s.Archive.Floor(ctx, s.name())
 	if err != nil {
 		return err
@@ -234,10 +226,6 @@ func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 			s.reportExpiredBeforeFirst(g.Group, evtid.ID{}, f.Deleted)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	cutoff, err := s.cutoff(ctx, expire)
 	if err != nil {
 		return err
 	}

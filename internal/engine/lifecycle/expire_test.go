@@ -69,7 +69,7 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 		}
 	}}
 	for range 2 {
-		must(s.Expire(ctx, 24*time.Hour))
+		must(s.Expire(ctx, newestExpiredID(time.Now(), 24*time.Hour)))
 	}
 	f, err := store.Floor(ctx, name)
 	must(err)

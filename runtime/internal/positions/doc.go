@@ -13,7 +13,7 @@
 // individually, one record that keeps failing for an hour does not cause the whole hour to be
 // redelivered.
 //
-// A snapshot also contains the stream's settings, and each recent [recovery.Backlog].
+// A snapshot also contains the stream's settings, the state of its expiry, and each recent [recovery.Backlog].
 //
 // # Restoring
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -273,28 +274,34 @@ func (k *Keeper) storeIfChanged(ctx context.Context, in redislog.State, current 
 	if k.isStored(current) {
 		return false, nil
 	}
+	err = k.storeCurrent(ctx, in, current, k.newest.Expiry)
+	return err == nil, err
+}
+
+// storeCurrent appends a snapshot of the positions in Redis, which must include the unarchived dead letters.
+func (k *Keeper) storeCurrent(ctx context.Context, in redislog.State, current redislog.GroupPositions, expiry lifecycle.StoredExpiry) error {
 	if err := k.checkArchive(ctx, current.Published); err != nil {
-		return false, err
+		return err
 	}
 	requested := current.Version != k.newest.id
-	if err := k.storeSnapshot(ctx, in, current, cmp.Or(k.newest.Settings, in.Settings), k.newest.Backlogs); err != nil {
-		return false, err
+	if err := k.storeSnapshot(ctx, in, current, cmp.Or(k.newest.Settings, in.Settings), k.newest.Backlogs, expiry); err != nil {
+		return err
 	}
 	if requested {
 		_ = k.cfg.Log.ConfirmSnapshot(ctx, in.Epoch, k.newest.id) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
 	}
-	return true, nil
+	return nil
 }
 
 // storeSnapshot writes a new version to Redis, and then the snapshot to the archive.
-func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings, backlogs []recovery.Backlog) error {
+func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings, backlogs []recovery.Backlog, expiry lifecycle.StoredExpiry) error {
 	now, err := evtid.Before(time.Now())
 	if err != nil {
 		return err
 	}
 	first := evtid.Later(now, current.Version.Next())
 	next := k.newest.next(first, current.Groups, current.Deleted)
-	next.Settings = settings
+	next.Settings, next.Expiry = settings, expiry
 	next.Backlogs = backlogs
 	records, err := next.encode(first)
 	if err != nil {

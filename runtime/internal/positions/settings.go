@@ -3,7 +3,10 @@ package positions
 import (
 	"cmp"
 	"context"
+	"errors"
 
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
@@ -33,7 +36,7 @@ func (k *Keeper) StoreSettings(ctx context.Context, in redislog.State, prev, nex
 	if k.newest.Settings != prev || k.newest.isAheadOf(current) {
 		return errRetrySync
 	}
-	return k.storeSnapshot(ctx, in, redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups}, next, k.newest.Backlogs)
+	return k.storeSnapshot(ctx, in, redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups}, next, k.newest.Backlogs, k.newest.Expiry)
 }
 
 // UpdateBacklogs implements [recovery.Snapshots]. The new snapshot repeats the stored positions.
@@ -55,5 +58,51 @@ func (k *Keeper) UpdateBacklogs(ctx context.Context, in redislog.State, update f
 		return k.requestRestore(ctx)
 	}
 	unchanged := redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups}
-	return k.storeSnapshot(ctx, in, unchanged, cmp.Or(k.newest.Settings, in.Settings), backlogs)
+	return k.storeSnapshot(ctx, in, unchanged, cmp.Or(k.newest.Settings, in.Settings), backlogs, k.newest.Expiry)
+}
+
+// Expiry implements [lifecycle.ExpiryStore]. Like [Keeper.Stored], it bypasses the cached snapshot.
+func (k *Keeper) Expiry(ctx context.Context) (lifecycle.StoredExpiry, error) {
+	id, err := k.watermark(ctx, k.cfg.Stream.Positions())
+	if err != nil {
+		return lifecycle.StoredExpiry{}, err
+	}
+	s, err := k.readSnapshot(ctx, id)
+	return s.Expiry, err
+}
+
+// SwapExpiry implements [lifecycle.ExpiryStore].
+func (k *Keeper) SwapExpiry(ctx context.Context, prev, next lifecycle.StoredExpiry) (swapped bool, err error) {
+	in, err := k.cfg.Recovery().Await(ctx)
+	if err != nil {
+		return false, err
+	}
+	if _, err := k.sync(ctx, restoreOnly); err != nil {
+		return false, err
+	}
+	err = k.storeExpiry(ctx, in, prev, next)
+	if errors.Is(err, evtlog.ErrRecovering) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func (k *Keeper) storeExpiry(ctx context.Context, in redislog.State, prev, next lifecycle.StoredExpiry) error {
+	unlock, err := k.acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	k.newest = snapshot{} // the stream may have been deleted since the snapshot was read
+	current, err := k.readBoth(ctx, in)
+	if err != nil {
+		return err
+	}
+	if k.newest.Expiry != prev || k.newest.isAheadOf(current) {
+		return errRetrySync
+	}
+	if err := k.deadLetters.addTo(ctx, in.Epoch, current); err != nil {
+		return err
+	}
+	return k.storeCurrent(ctx, in, current, next)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/eventjson"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
@@ -35,6 +36,7 @@ type snapshot struct {
 
 	Settings redislog.Settings            `json:"settings,omitzero"`
 	Backlogs []recovery.Backlog           `json:"backlogs,omitempty"`
+	Expiry   lifecycle.StoredExpiry       `json:"expiry,omitzero"`
 	Groups   map[string]redislog.Position `json:"groups,omitempty"`
 	// Deleted maps each recently deleted group to the ID of the first snapshot without the group.
 	// If Redis reverts to an older state, a restore uses this map to delete the groups again.
@@ -123,8 +125,8 @@ func (s snapshot) roomForLists() (int, error) {
 
 // split returns a part whose lists of unfinished records fit into room bytes, and the snapshot without those records.
 func (s snapshot) split(room int) (part, rest snapshot) {
-	part = snapshot{Settings: s.Settings, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
-	rest = snapshot{Settings: s.Settings, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	part = snapshot{Settings: s.Settings, Expiry: s.Expiry, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	rest = snapshot{Settings: s.Settings, Expiry: s.Expiry, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
 	for group, position := range s.Groups {
 		listed := 0
 		for _, u := range position.Unfinished {
