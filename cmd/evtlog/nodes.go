@@ -182,7 +182,7 @@ func (f *clusterFlags) open() (*client.Client, error) {
 		return nil, err
 	}
 	return client.New(client.Config{
-		Addresses: f.nodes, Cluster: cmp.Or(f.cluster, client.AnyCluster), TLS: secure, Timeout: f.timeout,
+		Addresses: f.nodes, Cluster: cmp.Or(f.cluster, replicaapi.AnyCluster), TLS: secure, Timeout: f.timeout,
 		Token: cmp.Or(os.Getenv(adminVariable), os.Getenv(tokenVariable)),
 	})
 }

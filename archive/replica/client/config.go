@@ -10,10 +10,6 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
-// AnyCluster is a [Config.Cluster] that accepts the first cluster that replies, and rejects all others
-// from then on. It is meant for tools that inspect nodes. Do not give such a client to a runtime.
-const AnyCluster = "*"
-
 // Config configures a [Client]. Addresses and Cluster are required.
 type Config struct {
 	// Addresses are the nodes, as "host:port". Hosts may be DNS names. Give all of

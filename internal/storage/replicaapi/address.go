@@ -12,6 +12,10 @@ import (
 // HeaderCluster is the HTTP header in which a request or response names its sender's cluster.
 const HeaderCluster = "Evtlog-Cluster"
 
+// AnyCluster makes a client accept the first cluster that replies, and reject all others from then on.
+// It is meant for the commands that manage nodes. Do not give such a client to a runtime.
+const AnyCluster = "*"
+
 // randomLen is the length of the random suffix of a cluster or member ID.
 const randomLen = 10
 
