@@ -56,7 +56,7 @@ type Archive interface {
 	// Drop raises the stream's floor, which removes the records at or below it from the archive.
 	// Drop never lowers a floor, so it is safe to retry. A floor above the watermark also raises
 	// the watermark. A lagging Raft node still returns the records until it has caught up, and
-	// their disk space is reused about an hour later.
+	// nodes reuse their disk space about an hour later.
 	//
 	// Each new span in to.Lost must lie at or below Dropped, or begin immediately after the
 	// watermark. Otherwise Drop returns a [*ConflictError] and leaves the floor unchanged.

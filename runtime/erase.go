@@ -134,7 +134,8 @@ func (s *Stream) Delete(ctx context.Context) error {
 		return err
 	}
 	defer s.rt.copies.Invalidate()
-	if err := s.Close(ctx); err != nil {
+	// On a full disk, Close cannot archive the newest records, which are about to be deleted anyway.
+	if err := s.Close(ctx); err != nil && !errors.Is(err, evtlog.ErrNoSpace) {
 		return fmt.Errorf("cannot delete %s: %w", s.name, err)
 	}
 	if err := s.deleteFromTiers(ctx); err != nil {

@@ -2,7 +2,9 @@
 // time can open for writing. To share an archive between processes, use package archive/replica.
 //
 // When Append returns nil, the records have been synced to disk. A rejected append changes nothing.
-// If the disk is full, the error wraps evtlog.ErrNoSpace, and the file is unchanged too.
+// If the disk is full, the error wraps evtlog.ErrNoSpace, and the file is unchanged too. Appends
+// leave up to 32 MiB of the disk free, so that records can still be deleted. If the file is deleted or
+// replaced while it is open, appends fail, but its records remain readable until Close.
 //
 // Every read verifies checksums, and a hash chain covers all records. Corruption is reported as an
 // error that wraps [archive.ErrCorrupt], and never appears as wrong data or as a missing stream or
@@ -20,10 +22,14 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // handle lets File embed the methods of an archive without exporting a field.
 type handle = filestore.Handle
+
+// check lets a runtime report the faults of the file in its health.
+type check = tier.FileCheck
 
 // File is an open archive file. It implements [archive.Archive] and is safe for concurrent use.
 //
@@ -31,6 +37,7 @@ type handle = filestore.Handle
 // when you run "evtlog archive compact".
 type File struct {
 	handle
+	check
 	store  *filestore.Store
 	stopGC context.CancelFunc
 	gc     sync.WaitGroup
@@ -65,7 +72,7 @@ func openOrCreate(path string) (*File, error) {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	f := &File{handle: store, store: store, stopGC: stop}
+	f := &File{handle: store, check: store.Err, store: store, stopGC: stop}
 	f.gc.Go(func() {
 		store.RunGC(ctx, func(err error) {
 			slog.Default().Error("archive garbage collection failed", "err", err)
@@ -84,7 +91,7 @@ func OpenReadOnly(path string) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &File{handle: store, store: store, stopGC: func() {}}, nil
+	return &File{handle: store, check: store.Err, store: store, stopGC: func() {}}, nil
 }
 
 // Streams returns a summary of every stream in the file, sorted by name.

@@ -56,7 +56,12 @@ func (a *Archive) uploadAndDrop(ctx context.Context, stream evtlog.StreamName, w
 			return nil
 		}
 		defer a.usages.Delete(stream)
-		if err := a.uploadThrough(ctx, stream, f, w); err != nil {
+		err = a.uploadThrough(ctx, stream, f, w)
+		if errors.Is(err, evtlog.ErrNoSpace) && mustPurge { // expiry makes room for the next attempt
+			_, purgeErr := a.purge(ctx, stream, f)
+			return errors.Join(err, purgeErr)
+		}
+		if err != nil {
 			return err
 		}
 		if mustPurge {
@@ -101,19 +106,44 @@ func (a *Archive) continuesBucket(ctx context.Context, stream evtlog.StreamName,
 	return id == last, err
 }
 
-// uploadThrough extends the bucket until a listing shows that it reaches w.
-func (a *Archive) uploadThrough(ctx context.Context, stream evtlog.StreamName, f archive.Floor, w evtid.ID) error {
-	for {
-		s, err := a.find(ctx, stream, f, evtid.Max)
+// findNewest opens the stream's newest segment, and fails unless the archive continues that segment.
+func (a *Archive) findNewest(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (openSegment, error) {
+	s, err := a.find(ctx, stream, f, evtid.Max)
+	if err != nil {
+		return s, err
+	}
+	ok, err := a.continuesBucket(ctx, stream, f, s.Last)
+	if err != nil {
+		return s, err
+	}
+	if !ok {
+		return s, fmt.Errorf(`object %s ends at record %s, which is not in the archive; if the archive is outdated, run "evtlog restore" into an empty archive, and if two copies of it are running, stop one`, s.Name, s.Last)
+	}
+	return s, nil
+}
+
+// CheckStream returns an error unless the bucket is the one to which the archive uploads the stream.
+// It writes nothing, so it also works if the bucket's disk is full.
+func (a *Archive) CheckStream(ctx context.Context, stream evtlog.StreamName) error {
+	if err := a.checkNotEmpty(ctx, stream); err != nil {
+		return a.wrap(err)
+	}
+	return a.wrap(a.withFloor(ctx, stream, func(f archive.Floor) error {
+		s, err := a.findNewest(ctx, stream, f)
 		if err != nil {
 			return err
 		}
-		ok, err := a.continuesBucket(ctx, stream, f, s.Last)
+		return checkHole(stream, f, []archive.Span{{First: s.Last.Next(), Last: evtid.Max}}, s.Last, evtid.Max)
+	}))
+}
+
+// uploadThrough extends the bucket until a listing shows that it reaches w.
+func (a *Archive) uploadThrough(ctx context.Context, stream evtlog.StreamName, f archive.Floor, w evtid.ID) error {
+	for {
+		s, err := a.findNewest(ctx, stream, f)
 		switch {
 		case err != nil:
 			return err
-		case !ok:
-			return fmt.Errorf(`object %s ends at record %s, which is not in the archive; if the archive is outdated, run "evtlog restore" into an empty archive, and if two copies of it are running, stop one`, s.Name, s.Last)
 		case !s.Last.Less(w):
 			return nil
 		case f.Owner == 0:

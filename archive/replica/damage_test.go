@@ -250,3 +250,16 @@ func wantNextStep(t *testing.T, n *Node, err error) {
 		t.Fatalf("the node has ended with %v", err)
 	}
 }
+
+func TestNodeStopsIfOneOfItsFilesIsDeleted(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{archiveFile, raftFile} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := startCluster(t, 1)[0]
+			write(t, n, 1, 1)
+			must(t, os.Remove(n.path(name)))
+			wait.For(t, "the node to stop", func() bool { return errors.Is(n.Err(), archive.ErrCorrupt) })
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
 )
 
@@ -26,12 +27,15 @@ const watchInterval = 500 * time.Millisecond
 
 // watchDisk stops the member before the disk fills up, because Raft could then no longer store its
 // vote. It also stops a leader whose disk hangs, which would otherwise keep sending heartbeats and
-// never be replaced.
+// never be replaced, and a member whose files were deleted.
 func (m *member) watchDisk() {
 	since := time.Now()
 	var applied uint64
 	for sleep(m.ctx, watchInterval) {
 		if err := m.node.checkSpace(reserveBytes); err != nil {
+			m.stop(err)
+		}
+		if err := m.checkFiles(); errors.Is(err, archive.ErrCorrupt) {
 			m.stop(err)
 		}
 		if now := m.store.State().Sequence; m.pendingProposals.Load() == 0 || now != applied {
@@ -41,6 +45,15 @@ func (m *member) watchDisk() {
 			m.stop(fmt.Errorf("node %s: %w", m.node.cfg.Name, errStalled))
 		}
 	}
+}
+
+// checkFiles returns an error that wraps archive.ErrCorrupt if the next start would not find the
+// member's files.
+func (m *member) checkFiles() error {
+	if m.node.isMissing(raftFile) {
+		return fmt.Errorf("%w: %s was deleted or moved while it was open", archive.ErrCorrupt, m.node.path(raftFile))
+	}
+	return m.store.Err()
 }
 
 // freeSpace returns the free bytes of a directory's disk. If the system cannot report them, the space

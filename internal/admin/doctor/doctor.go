@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/codec/redact"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -117,7 +118,9 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 
 // checkArchive checks the archive file, or each node of a replicated archive.
 func (s Subject) checkArchive(ctx context.Context) []Diagnosis {
-	switch {
+	switch file := filestore.Of(s.Local); {
+	case file != nil && s.OpenErr == nil:
+		return []Diagnosis{diagnoseFile(file.Path(), file.Err())}
 	case s.File != "":
 		return []Diagnosis{diagnoseFile(s.File, s.OpenErr)}
 	case s.OpenErr != nil:

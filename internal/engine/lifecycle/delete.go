@@ -69,13 +69,12 @@ func (s Stream) checkTiers(ctx context.Context) error {
 	return nil
 }
 
-// checkBucket detects a wrong bucket before anything is deleted. It performs an upload, which fails
-// unless the bucket belongs to the archive.
-func (s Stream) checkBucket(ctx context.Context) (err error) {
+// checkBucket detects a wrong bucket before anything is deleted.
+func (s Stream) checkBucket(ctx context.Context) error {
 	if b, ok := s.Archive.(tier.BucketArchive); ok {
-		_, err = b.Erase(ctx, s.name()) // without keys, Erase uploads but drops nothing
+		return b.CheckStream(ctx, s.name())
 	}
-	return err
+	return nil
 }
 
 func (s Stream) delete(ctx context.Context) error {

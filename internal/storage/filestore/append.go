@@ -30,8 +30,14 @@ func (store *Store) Append(ctx context.Context, stream evtlog.StreamName, prev e
 		return evtid.ID{}, err
 	}
 	entries := make([]Entry, len(blocks))
+	size := 0
 	for i := range blocks {
 		entries[i] = Entry{Data: blocks[i].Data, parsed: &blocks[i]}
+		size += len(blocks[i].Data)
+	}
+	// Internal streams may use the reserve, so that streams still open and groups save their positions.
+	if err := store.checkRoom(ctx, size); err != nil && !stream.IsInternal() {
+		return evtid.ID{}, err
 	}
 	result, err := store.write(ctx, stream, entries...)
 	switch {
@@ -376,7 +382,11 @@ func (store *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archi
 		return err
 	}
 	for _, data := range drops {
-		result, err := store.write(ctx, stream, Entry{Data: data})
+		var result Result
+		err := store.withBallast(func() (err error) {
+			result, err = store.write(ctx, stream, Entry{Data: data})
+			return err
+		})
 		if err != nil {
 			return err
 		}

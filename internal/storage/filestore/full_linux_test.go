@@ -120,6 +120,11 @@ func overtakeFailedCommit(path string) (err error) {
 		return err
 	}
 	defer store.db.Close()
+	store.lastTxID.Store(1) // of a new bbolt file
+	store.location, err = locate(path)
+	if err != nil {
+		return err
+	}
 	for range 3 { // leaves free pages for the small write
 		if err := write(1); err != nil {
 			return err

@@ -42,7 +42,7 @@ const (
 
 var gcAge atomic.Int64
 
-// SetGCAge overrides how long obsolete entries are kept (one hour by default) in all later calls of
+// SetGCAge overrides how long a Raft node keeps obsolete entries (one hour by default) in all later calls of
 // [Store.RunGC] in this process. It is intended for test programs.
 func SetGCAge(d time.Duration) { gcAge.Store(int64(d)) }
 
@@ -59,9 +59,9 @@ type collector struct {
 	gcPosition
 }
 
-// RunGC collects garbage periodically until ctx is done, and passes errors to failed. It keeps the
-// entries of the last hour, so that a Raft member can catch up without a snapshot after a shorter
-// outage.
+// RunGC collects garbage periodically until ctx is done, and passes errors to failed. A Raft node keeps
+// the entries of the last hour, so that another member can catch up without a snapshot after a
+// shorter outage.
 func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 	age := cmp.Or(time.Duration(gcAge.Load()), time.Hour)
 	for {
@@ -70,7 +70,12 @@ func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 			return
 		case <-time.After(min(age/4, gcInterval)):
 		}
-		err := store.CollectGarbage(ctx, time.Now().Add(-age))
+		before := time.Now().Add(-age)
+		if _, member := store.Identity(); member == "" {
+			before = endOfTime
+			store.keepBallast()
+		}
+		err := store.CollectGarbage(ctx, before)
 		stopping := ctx.Err() != nil || errors.Is(err, evtlog.ErrStopped)
 		if err != nil && !stopping {
 			failed(fmt.Errorf("cannot reclaim space in %s: %w", store.path, err))
@@ -135,7 +140,9 @@ func (store *Store) executePlan(ctx context.Context, p *gcPlan) error {
 	}
 	// Publish the boundary before deleting, so that no reader mistakes a missing entry for damage.
 	store.lastCollected.Store(max(store.LastCollected(), p.lastSequence))
-	return store.update(func(tx *bbolt.Tx) error { return store.deleteRows(tx, p.rows) })
+	return store.withBallast(func() error {
+		return store.update(func(tx *bbolt.Tx) error { return store.deleteRows(tx, p.rows) })
+	})
 }
 
 func (store *Store) deleteRows(tx *bbolt.Tx, rows []obsoleteRow) error {

@@ -1,9 +1,18 @@
 package filestore
 
-import "strings"
+import (
+	"cmp"
+	"errors"
+	"strings"
+)
 
-// corruptRemedy ends the message of a [*CorruptError].
-const corruptRemedy = "; restore the file from a backup"
+// restoreRemedy is the advice about a file that cannot be repaired.
+const restoreRemedy = `move the file aside, and run "evtlog restore" (with --from BACKUP if you have a backup)`
+
+// advice returns the end of the error's message.
+func (e *CorruptError) advice() string {
+	return "; " + cmp.Or(e.remedy, "restore the file from a backup")
+}
 
 // WithRemedy wraps an error about a damaged file, and replaces the general advice of a
 // [*CorruptError] with remedy. Data directories and archive nodes each need their own repair, and an
@@ -16,7 +25,11 @@ type remedyError struct {
 }
 
 func (e *remedyError) Error() string {
-	return strings.ReplaceAll(e.cause.Error(), corruptRemedy, "") + "; " + e.remedy
+	text := e.cause.Error()
+	if damage, ok := errors.AsType[*CorruptError](e.cause); ok {
+		text = strings.ReplaceAll(text, damage.advice(), "")
+	}
+	return text + "; " + e.remedy
 }
 
 func (e *remedyError) Unwrap() error { return e.cause }

@@ -28,8 +28,9 @@ import (
 // Store is an open archive file. It implements [archive.Archive] and is safe for concurrent use.
 // After Close, methods that access the file return evtlog.ErrStopped.
 type Store struct {
-	path string
-	db   *bbolt.DB
+	path     string
+	db       *bbolt.DB
+	location location
 	// writeMu is held until the outcome of a write transaction is known. After a failed commit,
 	// bbolt releases its own lock and reuses the transaction ID, so another writer could make the
 	// failed transaction appear to have succeeded.
@@ -92,7 +93,11 @@ func openStore(path string, readOnly bool) (*Store, error) {
 	if err := store.open(readOnly); err != nil {
 		return nil, err
 	}
-	if now, err := os.Stat(path); err == nil && info != nil && !os.SameFile(info, now) {
+	store.location, err = locate(path)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("cannot open the archive file: %w", err), store.Close())
+	}
+	if info != nil && !os.SameFile(info, store.location.info) {
 		// A compaction replaced the file while this call waited for the lock.
 		_ = store.Close()
 		return openStore(path, readOnly)
@@ -302,8 +307,8 @@ func (store *Store) view(fn func(tx *bbolt.Tx) error) error {
 }
 
 // lostTransaction is the reason reported when bbolt has silently fallen back to an older
-// transaction.
-const lostTransaction = "the newest meta page is damaged, so the last transaction is missing"
+// transaction, or finds the transactions of another file.
+const lostTransaction = "the file was overwritten or its newest meta page is damaged, so the last transaction is missing"
 
 // withPath converts a damageError into a CorruptError that names the file. Other errors are
 // unchanged.
@@ -323,13 +328,16 @@ func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
 	if f := store.failure.Load(); f != nil {
 		return *f
 	}
+	if err := store.location.check(); err != nil {
+		return err
+	}
 	committed := store.lastTxID.Load()
 	tx, err := store.db.Begin(true)
 	if err != nil {
 		return fmt.Errorf("cannot write to archive file %q: %w", store.path, err)
 	}
 	id := tx.ID()
-	if int64(id) <= committed {
+	if int64(id) != committed+1 {
 		return errors.Join(store.corrupt(0, lostTransaction), tx.Rollback())
 	}
 	if err := catchDamage(func() error { return fn(tx) }); err != nil {
@@ -348,7 +356,7 @@ func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
 	case errors.Is(err, archive.ErrCorrupt):
 		store.rollbackFailed.Store(catchDamage(tx.Rollback) != nil)
 	case isDiskFull(err) && !store.isTxVisible(id):
-		return fmt.Errorf("cannot write to %q: %w: %w", store.path, ErrFull, err)
+		return store.full(err)
 	}
 	return store.fail(err)
 }
@@ -385,13 +393,14 @@ var (
 	ErrFailed = errors.New("archive file is unusable after a failed write")
 )
 
-// CorruptError describes damage in an archive file. It wraps archive.ErrCorrupt. Restore the file
-// from a backup.
+// CorruptError describes damage in an archive file. It wraps archive.ErrCorrupt.
 type CorruptError struct {
 	Path string
 	// Sequence identifies the damaged log entry. It is 0 if the damage is outside the log.
 	Sequence uint64
 	Reason   string
+	// remedy replaces the general advice if it is not empty.
+	remedy string
 }
 
 // Error implements error.
@@ -400,7 +409,7 @@ func (e *CorruptError) Error() string {
 	if e.Sequence != 0 {
 		where = fmt.Sprintf("%s: entry %d", e.Path, e.Sequence)
 	}
-	return fmt.Sprintf("%v: %s: %s%s", archive.ErrCorrupt, where, e.Reason, corruptRemedy)
+	return fmt.Sprintf("%v: %s: %s%s", archive.ErrCorrupt, where, e.Reason, e.advice())
 }
 
 // Unwrap returns archive.ErrCorrupt.

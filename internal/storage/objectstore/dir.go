@@ -126,18 +126,17 @@ func (d *dirStore) Put(ctx context.Context, o Object, data []byte) error {
 		if found.ETag != o.ETag {
 			return ErrChanged
 		}
-		// The temporary file has a fixed name, so the next write overwrites anything that a crash
-		// left behind.
-		part, err := os.OpenFile(d.path(".part"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
-		if err != nil {
+		if err := d.checkRoom(found, data); err != nil {
 			return err
 		}
-		defer func() { _ = os.Remove(part.Name()) }() // after a failure, it would keep a copy of the records
-		_, err = part.Write(data)
-		if err := errors.Join(err, part.Sync(), part.Close(), os.MkdirAll(d.path(path.Dir(o.Name)), 0o750)); err != nil {
+		defer func() { _ = os.Remove(d.path(partFile)) }() // after a failure, it would keep a copy of the records
+		if err := d.writePart(data); err != nil {
 			return err
 		}
-		return d.withoutReaders(func() error { return os.Rename(part.Name(), d.path(o.Name)) })
+		if err := os.MkdirAll(d.path(path.Dir(o.Name)), 0o750); err != nil {
+			return err
+		}
+		return d.withoutReaders(func() error { return os.Rename(d.path(partFile), d.path(o.Name)) })
 	})
 }
 
@@ -166,6 +165,7 @@ func (d *dirStore) change(ctx context.Context, name string, f func() error) erro
 	if err := f(); err != nil {
 		return err
 	}
+	d.keepBallast()
 	for name != "." && runtime.GOOS != "windows" { // Windows cannot sync a directory
 		name = path.Dir(name)
 		folder, err := os.Open(d.path(name))

@@ -21,6 +21,7 @@ type BucketArchive interface {
 	UploadEvery() time.Duration
 	Location() string
 	Ping(ctx context.Context) error
+	CheckStream(ctx context.Context, stream evtlog.StreamName) error
 	Uploaded(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error)
 	Upload(ctx context.Context, stream evtlog.StreamName) error
 	Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error)
