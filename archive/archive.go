@@ -188,8 +188,8 @@ var (
 	// ErrBehind means that the context ended while a read was waiting for the archive to reach
 	// [Range.AtLeast]. The read can be retried.
 	ErrBehind = errors.New("archive has not caught up")
-	// ErrCorrupt means that stored data failed a checksum or consistency check. Restore the damaged
-	// file or object from a backup.
+	// ErrCorrupt means that stored data failed a checksum or consistency check. Run "evtlog
+	// archive repair", unless the error gives other advice.
 	ErrCorrupt = errors.New("archive is corrupt")
 	// ErrLocked means that an archive file cannot be opened because another process has it open.
 	// Stop that process and try again.
@@ -230,7 +230,7 @@ type Floor struct {
 	// Records with Deleted < ID <= Dropped can still be read from the bucket.
 	Dropped evtid.ID `json:"dropped,omitzero"`
 	// Lost lists, in ascending order, the ranges of IDs whose records were missing when the stream
-	// was restored.
+	// was restored or repaired.
 	Lost []Span `json:"lost,omitempty"`
 	// Owner is a random number that is also written into each of the stream's objects in the
 	// bucket, so that objects of another archive can be detected. It is zero until the first upload

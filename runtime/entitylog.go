@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
@@ -143,6 +144,14 @@ func (l *entityLog) Sync(ctx context.Context) (epoch string, err error) {
 
 func (l *entityLog) Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return l.stream.reader.ReadKey(ctx, key, w)
+}
+
+func (l *entityLog) HasLost(ctx context.Context, key string, gap *evtlog.GapError) (bool, error) {
+	if l.stream.archive == nil {
+		return false, nil
+	}
+	spans, err := l.stream.archive.Spans(ctx, l.stream.name, archive.Range{After: gap.After, To: gap.To, Key: key}, 1)
+	return len(spans) > 0, err
 }
 
 func (l *entityLog) VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error) {

@@ -107,7 +107,7 @@ func (f *File) Size() (int64, error) {
 }
 
 // Verify reads the whole file and checks its records and indexes. If the file is damaged, the error
-// wraps [archive.ErrCorrupt], and you should restore the file from a backup.
+// wraps [archive.ErrCorrupt], and you should run "evtlog archive repair".
 func (f *File) Verify(ctx context.Context) (archive.Report, error) { return f.store.Verify(ctx) }
 
 // Close waits for calls in progress and closes the file. Later reads and writes fail with

@@ -153,8 +153,7 @@ func (a *Archive) holeError(ctx context.Context, stream evtlog.StreamName, r arc
 // missingSegmentError reports that the records with after < ID <= to are in neither the archive nor
 // the bucket.
 func missingSegmentError(stream evtlog.StreamName, after, to evtid.ID) error {
-	return &evtlog.UnreachableError{Stream: stream, After: after, To: to,
-		Reason: `their Parquet object is not in the bucket; use the correct bucket, put the object back, or accept the loss with "evtlog restore"`}
+	return &evtlog.UnreachableError{Stream: stream, After: after, To: to, Reason: tier.ReasonMissingObject}
 }
 
 // put writes records as the new content of s. It fails with objectstore.ErrChanged if the object

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -22,7 +23,7 @@ const spansPerRound = 1024
 // Read yields the records in r, as specified by [archive.Archive]. It reads recent records from the
 // underlying archive, and older records from the bucket. The read fails with [archive.ErrCorrupt]
 // if an object is damaged, and with [evtlog.ErrUnreachable] if an object is missing or belongs to
-// another archive.
+// another archive. A read by key also yields the records that a repair has kept inside a lost span.
 func (a *Archive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		read := reader{Archive: a, stream: stream, rest: r, yield: yield}
@@ -86,12 +87,44 @@ func (r *reader) fromBucket(ctx context.Context, dropped evtid.ID) error {
 		if end == nil {
 			r.advance(cold.After, evtid.Later(cold.To, f.Deleted))
 		}
+		if gap := tier.AsGap(end); gap != nil && r.rest.Key != "" {
+			return r.readInGap(ctx, f, gap)
+		}
 		return end
 	})
 }
 
-// readRound yields the first records of ids, a range that lies in the bucket and contains no
-// deleted or lost IDs.
+// readInGap continues a read by key inside a gap, if the repair of a damaged segment has kept all of the
+// key's records there. Otherwise it returns the gap.
+func (r *reader) readInGap(ctx context.Context, f archive.Floor, gap *evtlog.GapError) error {
+	ids := overlap(r.rest, gap.After, gap.To)
+	wanted, err := r.candidateRanges(ctx, ids)
+	if err != nil {
+		return err
+	}
+	if len(wanted) == 0 {
+		return gap
+	}
+	s, err := r.find(ctx, r.stream, f, ids.To)
+	if err != nil {
+		return r.wrap(err)
+	}
+	for _, lost := range s.Lost {
+		if tier.Within(ids, lost) != ids {
+			continue
+		}
+		kept, err := s.Read(segment.Query{After: lost.First.Prev(), To: lost.Last, Keys: map[string]bool{ids.Key: true}})
+		if err != nil {
+			return r.wrap(err)
+		}
+		if len(kept) > 0 {
+			return r.readRound(ctx, f, ids)
+		}
+	}
+	return gap
+}
+
+// readRound yields the first records of ids, a range whose matching records are all in the bucket.
 func (r *reader) readRound(ctx context.Context, f archive.Floor, ids archive.Range) error {
 	wanted, err := r.candidateRanges(ctx, ids)
 	if err != nil {

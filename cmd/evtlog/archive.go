@@ -13,14 +13,16 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 func (a *app) archiveCommand() *cobra.Command {
-	return parentCommand("archive", "Run archive nodes, and create, verify or compact an archive",
+	return parentCommand("archive", "Run archive nodes, and create, verify, repair or compact an archive",
 		a.archiveServeCommand(), a.archiveStatusCommand(), a.archiveRemoveCommand(), a.archiveTransferCommand(), a.archiveRecoverCommand(),
-		a.archiveCreateCommand(), a.archiveVerifyCommand(), a.archiveCompactCommand(),
+		a.archiveCreateCommand(), a.archiveVerifyCommand(), a.archiveRepairCommand(), a.archiveCompactCommand(),
 	)
 }
 
@@ -120,7 +122,8 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Check an archive for corruption", Args: noArgs,
 		Long: `Recompute every checksum and the hash chain of an archive. The command exits with code 6
-if it finds corruption.
+if it finds corruption. With --data, it also verifies every Parquet file in the directory's
+bucket. To verify another bucket, run "evtlog archive repair --dry-run".
 
 To verify an archive file, stop the process that uses the file, and pass --data,
 --archive or --dir. Otherwise, the command verifies each running node in --nodes. A node
@@ -144,6 +147,12 @@ corruption.`,
 				return err
 			}
 			report, err := a.verifyFile(cmd.Context(), file.path())
+			if err == nil && file.data != "" {
+				err = a.withProgress(cmd.Context(), func(ctx context.Context) error { return verifyHistory(ctx, datadir.Dir(file.data)) })
+			}
+			if errors.Is(err, archive.ErrCorrupt) && file.data != "" {
+				err = withRemedy(err, "%s", datadir.Dir(file.data).RepairHint())
+			}
 			return a.showVerified([]verifyView{{Where: file.path(), Report: report}}, []error{err})
 		},
 	}
@@ -179,6 +188,27 @@ func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, erro
 	progress.setStatus("verifying %s", path)
 	r, err := v.Verify(ctx)
 	return r, errors.Join(err, v.Close())
+}
+
+// verifyHistory verifies the bucket of a data directory.
+func verifyHistory(ctx context.Context, dir datadir.Dir) error {
+	d, err := datadir.Open(ctx, dir, datadir.Options{Purpose: datadir.Read})
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	streams, err := d.File().Streams()
+	if err != nil {
+		return err
+	}
+	store := backup.Store{Archive: d.File(), Bucket: d.Bucket()}
+	for _, stream := range withoutPositions(streams) {
+		tier.Progress(ctx, fmt.Sprintf("verifying the objects of %s", stream.Name))
+		if err := store.VerifyBucket(ctx, stream.Name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // showVerified prints one result per file or node, and returns the errors joined. Corruption is

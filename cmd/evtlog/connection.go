@@ -8,7 +8,6 @@ import (
 	"iter"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -379,8 +378,7 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 // checkOutsideDirectory rejects a change to the archive of a data directory that would bypass the
 // directory. For example, an erasure would leave the entity snapshots behind.
 func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
-	dir := datadir.Dir(filepath.Dir(path))
-	inDirectory := dir.Archive() == filepath.Clean(path) && !isAbsent(dir.Settings())
+	dir, inDirectory := directoryOf(path)
 	if inDirectory && purpose != datadir.Read {
 		return usageError(fmt.Errorf("archive file %q belongs to a data directory; use --data %s instead of --archive", path, dir))
 	}

@@ -161,6 +161,7 @@ func TestOutputSchema(t *testing.T) {
 		{"backup", "--to " + backup},
 		{"archive compact", "--dry-run --archive " + file},
 		{"archive compact", "--yes --archive " + file},
+		{"archive repair", "--dry-run --bucket " + t.TempDir()},
 		{"restore", "--yes --from " + backup},
 		{"erase", "q/s ada --dry-run --bucket " + t.TempDir()},
 		{"stream configure", "q/s --durability commit"},

@@ -89,6 +89,7 @@ func TestReadingCommandsNeedNoWriteAccessToABackup(t *testing.T) {
 	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", backup)
 	wantReadOnly(t, backup, map[string]string{
 		"archive verify --data DIR":                                     "ok",
+		"archive repair --data DIR --dry-run":                           "no damage",
 		"archive compact --data DIR --dry-run":                          "dry run",
 		"backup --data DIR --to NEW":                                    "1 record,",
 		"backup --archive DIR/archive.db --bucket DIR/history --to NEW": "1 record,",

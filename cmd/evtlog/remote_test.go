@@ -162,6 +162,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"serve", "shop/orders --listen 127.0.0.1:0 --health off", "is locked by another process", rejected},
 		{"restore", "--yes", alone, rejected},
 		{"archive compact", "--yes", alone, rejected},
+		{"archive repair", "--yes", alone, rejected},
 		{"archive verify", "", alone, rejected},
 		{"archive create", filepath.Join(t.TempDir(), "new.db"), "created", standsAlone},
 		{"archive serve", "", forNodes, rejected},
@@ -294,7 +295,7 @@ func TestEveryCommandThroughServerURL(t *testing.T) {
 		switch c.command { // these reject the flag, so they never reach the directory's lock
 		case "serve":
 			c.want = "--server"
-		case "restore", "archive compact", "archive verify":
+		case "restore", "archive compact", "archive repair", "archive verify":
 			c.want = "Stop the server"
 		}
 		c.check(t, "--server", s.url)

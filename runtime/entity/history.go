@@ -254,7 +254,9 @@ func (h *history[S, E]) replay(ctx context.Context, to evtlog.ID) error {
 		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
 	}
 	err := h.read(ctx, evtlog.Window{After: after, To: to}, r.add)
+	var gaps []*evtlog.GapError
 	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
+		gaps = append(gaps, gap)
 		r.gap = gap // later sequence numbers reveal whether the gap contained records of this key
 		h.removedThrough = evtid.Later(h.removedThrough, gap.To)
 		err = h.read(ctx, evtlog.Window{After: gap.To, To: to}, r.add)
@@ -265,7 +267,28 @@ func (h *history[S, E]) replay(ctx context.Context, to evtlog.ID) error {
 	if err != nil {
 		return err
 	}
-	return r.checkComplete()
+	if err := r.checkComplete(); err != nil {
+		return err
+	}
+	return h.checkNewestEvents(ctx, gaps)
+}
+
+// checkNewestEvents returns an error if a gap after the key's last record contained records of the
+// key. No sequence number can reveal that loss.
+func (h *history[S, E]) checkNewestEvents(ctx context.Context, gaps []*evtlog.GapError) error {
+	for _, gap := range gaps {
+		if gap.To.Less(h.last) {
+			continue
+		}
+		lost, err := h.log.HasLost(ctx, h.key, gap)
+		if err != nil {
+			return err
+		}
+		if lost {
+			return fmt.Errorf("%w: the key's newest events were lost with the records up to %s; use another key, or restore a backup", evtlog.ErrGap, gap.To)
+		}
+	}
+	return nil
 }
 
 func (h *history[S, E]) read(ctx context.Context, w evtlog.Window, visit func(evtlog.Record) error) error {

@@ -3,7 +3,7 @@
 // [Plan] and [Copy.Run] copy one stream between any two stores. A restore is such a copy, and
 // [Create] uses them to build a new data directory. A running server instead sends a tar stream
 // with [Write], which [Unpack] turns into a data directory. docs/contributing/formats/archive-file.md describes
-// the tar entries.
+// the tar entries. A [Repair] copies the intact records of a damaged file or object.
 //
 // The bucket stores a stream's older records in Parquet objects called segments. It is always
 // copied before the archive, because an archive cannot continue from a bucket that is ahead of it.

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/positionlog"
 	"github.com/evtlog/evtlog/internal/storage/segment"
@@ -110,6 +111,9 @@ func (c *streamCopy) run(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	if err := c.copyLostKeys(ctx); err != nil {
+		return 0, err
+	}
 	newer, err := c.countNewer(ctx)
 	return inBucket + copied + newer, err
 }
@@ -120,6 +124,21 @@ func (c *streamCopy) copyFloor(ctx context.Context) error {
 		return nil
 	}
 	return c.dst.Archive.Drop(ctx, c.stream, archive.Floor{Deleted: c.source.Deleted, Owner: c.source.Owner})
+}
+
+// copyLostKeys copies the key index of the source's gaps, from which entities know that they have lost
+// events. Archive nodes can neither list nor receive the hashes in that index.
+func (c *streamCopy) copyLostKeys(ctx context.Context) error {
+	from, to := filestore.Of(c.src.Archive), filestore.Of(c.dst.Archive)
+	if from == nil || to == nil {
+		return nil
+	}
+	for _, gap := range c.source.Lost {
+		if err := from.CopyKeys(ctx, to, c.stream, gap); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // countNewer counts the records in the target's archive that are newer than both its bucket and the

@@ -240,6 +240,7 @@ func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q se
 		if err != nil {
 			return evtlog.Record{}, err
 		}
+		records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return tier.Contains(s.Lost, r.ID) })
 		if len(records) > 0 {
 			return records[len(records)-1], nil
 		}

@@ -214,7 +214,7 @@ func (d *Directory) openFile(path string) error {
 		return fmt.Errorf("data directory %q is %w; stop that process and try again", d.dir, archive.ErrLocked)
 	}
 	if errors.Is(err, archive.ErrCorrupt) {
-		return filestore.WithRemedy(err, fmt.Sprintf("move the file out of %s and %s", d.dir, d.dir.restoreHint()))
+		return filestore.WithRemedy(err, d.dir.RepairHint())
 	}
 	if err != nil {
 		return err

@@ -64,6 +64,7 @@ func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) 
 	if subject.Served != nil {
 		list = append(list, diagnoseHealth(subject.Served.Health(), c.Stream)...)
 	}
+	list = append(list, c.checkDamage(ctx, subject)...)
 	var errs []error
 	for i, d := range list {
 		list[i].Detail, list[i].Next = redact.URLs(d.Detail), redact.URLs(d.Next)

@@ -199,7 +199,7 @@ func diagnoseUploads(check string, f archive.Floor, usage archive.BucketUsage, w
 		for _, gap := range f.Lost {
 			gaps = append(gaps, fmt.Sprintf("after %s up to %s", idAndTime(gap.First.Prev()), idAndTime(gap.Last)))
 		}
-		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore could not recover the records " + strings.Join(gaps, ", and "), Next: "resume readers after the missing records"})
+		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore or repair could not recover the records " + strings.Join(gaps, ", and "), Next: "resume readers after the missing records"})
 	}
 	switch dropped := f.NeedsBucket(); {
 	case dropped && usage.Location == "":

@@ -74,12 +74,10 @@ func (e *Export) Send(send func(command []byte) error) error {
 // sendStream sends a stream's floor, then the keys of its dropped records, and then its blocks and
 // lost spans in ID order.
 func (e *Export) sendStream(s archive.Stream, send func([]byte) error) error {
-	below := s.Floor
-	below.Lost = slices.DeleteFunc(slices.Clone(below.Lost), func(gap archive.Span) bool { return below.Dropped.Less(gap.First) })
-	if err := send(block.Drop{Stream: s.Name, Floor: below}.Encode()); err != nil {
+	if err := send(firstDrop(s)); err != nil {
 		return err
 	}
-	if err := e.sendKeys(s, send); err != nil {
+	if err := e.store.sendKeys(s.Name, s.Floor.Deleted, s.Floor.Dropped, send); err != nil {
 		return err
 	}
 	for r := (archive.Range{After: s.Floor.Dropped, To: s.Watermark}); r.After.Less(r.To); {
@@ -91,13 +89,27 @@ func (e *Export) sendStream(s archive.Stream, send func([]byte) error) error {
 		if gap == nil {
 			return end
 		}
-		lost := archive.Floor{Lost: []archive.Span{{First: gap.After.Next(), Last: gap.To}}}
-		if err := send(block.Drop{Stream: s.Name, Floor: lost}.Encode()); err != nil {
+		if err := e.store.sendKeys(s.Name, gap.After, gap.To, send); err != nil {
+			return err
+		}
+		if err := send(lostDrop(s.Name, gap.After, gap.To)); err != nil {
 			return err
 		}
 		r.After = gap.To
 	}
 	return nil
+}
+
+// firstDrop returns the command that sets a stream's floor, without the lost spans that follow blocks.
+func firstDrop(s archive.Stream) []byte {
+	below := s.Floor
+	below.Lost = slices.DeleteFunc(slices.Clone(below.Lost), func(gap archive.Span) bool { return below.Dropped.Less(gap.First) })
+	return block.Drop{Stream: s.Name, Floor: below}.Encode()
+}
+
+// lostDrop returns the command that marks the IDs in (after, to] as lost.
+func lostDrop(stream evtlog.StreamName, after, to evtid.ID) []byte {
+	return block.Drop{Stream: stream, Floor: archive.Floor{Lost: []archive.Span{{First: after.Next(), Last: to}}}}.Encode()
 }
 
 // sendBlocks sends the records in r, even if the floor has risen above them since the export began.
@@ -129,14 +141,14 @@ func (e *Export) sendBlocks(stream evtlog.StreamName, r archive.Range, send func
 	return nil
 }
 
-// sendKeys sends the key index of the records that exist only in the history bucket. Import
-// rebuilds the rest of the index from the blocks.
-func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
-	for after, to := block.Word(s.Floor.Deleted), block.Word(s.Floor.Dropped); after < to; {
+// sendKeys sends the key index of the IDs in (prev, last]. Only lost records and those in the history
+// bucket need that, because Import rebuilds the rest of the index from the blocks.
+func (store *Store) sendKeys(stream evtlog.StreamName, prev, last evtid.ID, send func([]byte) error) error {
+	for after, to := block.Word(prev), block.Word(last); after < to; {
 		var end uint64
 		var postings []posting
-		err := e.store.view(func(tx *bbolt.Tx) error {
-			x := keyIndexOf(tx, s.Name)
+		err := store.view(func(tx *bbolt.Tx) error {
+			x := keyIndexOf(tx, stream)
 			end = x.runFrom(after + 1).end
 			postings, _ = x.load(nil, after, end)
 			return nil
@@ -151,7 +163,7 @@ func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
 		for _, p := range postingsWithin(postings, after, to) {
 			keys = append(keys, block.KeySpan{Hash: p.hash, Span: p.span()})
 		}
-		for _, drop := range block.EncodeKeyDrops(s.Name, keys) {
+		for _, drop := range block.EncodeKeyDrops(stream, keys) {
 			if err := send(drop); err != nil {
 				return err
 			}
@@ -159,6 +171,13 @@ func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
 		after = end
 	}
 	return nil
+}
+
+// CopyKeys copies the key index of a span to another file.
+func (store *Store) CopyKeys(ctx context.Context, to *Store, stream evtlog.StreamName, span archive.Span) error {
+	return store.sendKeys(stream, span.First.Prev(), span.Last, func(command []byte) error {
+		return to.Import(ctx, [][]byte{command})
+	})
 }
 
 // Import applies the next commands of an [Export]. After the last call, run [Store.Verify] before

@@ -3,12 +3,10 @@ package filestore
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"fmt"
 	"hash/crc32"
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/block"
 )
@@ -156,7 +154,7 @@ func decodeRow(b []byte) (r indexRow, ok bool) {
 }
 
 // errIndex is returned if a row of the block index is malformed or contradicts the log.
-var errIndex = fmt.Errorf("%w: an index row is damaged", archive.ErrCorrupt)
+const errIndex = damageError("an index row is damaged")
 
 // decodeIndex decodes a row of the block index, and returns the block's last ID and the row's
 // value. prefix is the stream's indexPrefix.

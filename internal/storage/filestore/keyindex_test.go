@@ -243,9 +243,14 @@ func (m *keyModel) backup() {
 	if len(commands) > 0 {
 		must(m.t, m.store.Import(m.t.Context(), commands))
 	}
-	// Above the floor, Import has rebuilt the index from the blocks alone.
+	// Above the floor and outside lost spans, Import has rebuilt the index from the blocks alone.
 	for of := range m.expectedSpans {
-		m.expectedSpans[of] = m.expectedWithin(of.stream, archive.Range{Key: of.key, To: m.floor(of.stream).Dropped})
+		f := m.floor(of.stream)
+		kept := m.expectedWithin(of.stream, archive.Range{Key: of.key, To: f.Dropped})
+		for _, lost := range tier.Narrow(archive.Range{Key: of.key, After: f.Dropped, To: evtid.Max}, f.Lost) {
+			kept = append(kept, m.expectedWithin(of.stream, lost)...)
+		}
+		m.expectedSpans[of] = kept
 	}
 	for stream, blocks := range m.blocks {
 		dropped := m.floor(stream).Dropped

@@ -76,24 +76,32 @@ func CheckPages(path string) error {
 		return fmt.Errorf("cannot check the archive file: %w", err)
 	}
 	defer f.Close()
-	info, err := f.Stat()
+	return (&pageChecker{file: f}).run()
+}
+
+func (c *pageChecker) run() error {
+	info, err := c.file.Stat()
 	if err != nil {
 		return fmt.Errorf("cannot check the archive file: %w", err)
 	}
-	m, err := readMeta(f)
+	c.meta, err = readMeta(c.file)
 	if err != nil {
 		return err
 	}
-	c := &pageChecker{file: f, meta: m}
-	if uint64(info.Size()) < m.pages*m.pageSize {
-		return c.damaged(m.pages-1, "is beyond the end of the file")
+	if uint64(info.Size()) < c.pages*c.pageSize {
+		return c.damaged(c.pages-1, "is beyond the end of the file")
 	}
-	c.claimed = make([]bool, m.pages)
-	if err := c.checkFreeList(); err != nil {
+	if err := c.forgetClaims(); err != nil {
 		return err
 	}
-	_, err = c.checkTree(m.root, keyRange{}, false)
+	_, err = c.checkTree(c.root, keyRange{}, false)
 	return err
+}
+
+// forgetClaims leaves only the free list and the free pages claimed.
+func (c *pageChecker) forgetClaims() error {
+	c.claimed = make([]bool, c.pages)
+	return c.checkFreeList()
 }
 
 type pageChecker struct {
@@ -101,6 +109,15 @@ type pageChecker struct {
 	file *os.File
 	// claimed is true for each page that was found free or in use.
 	claimed []bool
+	// tables, if it is not nil, receives the result for each bucket, and a damaged bucket does not
+	// fail the check.
+	tables map[string]checkedTable
+}
+
+// A checkedTable is the value of a bucket in the root page, and the damage in the bucket's pages.
+type checkedTable struct {
+	header []byte
+	err    error
 }
 
 func (c *pageChecker) damaged(id uint64, reason string) error {
@@ -234,21 +251,29 @@ func (c *pageChecker) checkBuckets(id uint64, elements []element) error {
 		if !e.isBucket {
 			continue
 		}
-		if len(e.value) < bucketHeader {
-			return c.damaged(id, "contains a table without a header")
+		err := c.checkBucket(id, e)
+		if c.tables != nil {
+			c.tables[string(e.key)] = checkedTable{header: e.value, err: err}
+		} else if err != nil {
+			return err
 		}
-		root, inline := native.Uint64(e.value), e.value[bucketHeader:]
-		if root != 0 && len(inline) == 0 {
-			if _, err := c.checkTree(root, keyRange{}, bytes.Equal(e.key, bucketLog)); err != nil {
-				return err
-			}
-			continue
-		}
-		_, size, err := parseElements(inline)
-		isInlineLeaf := err == nil && root == 0 && typeOf(inline) == leafPage && size == uint64(len(inline))
-		if !isInlineLeaf {
-			return c.damaged(id, fmt.Sprintf("contains the damaged table %.64q", e.key))
-		}
+	}
+	return nil
+}
+
+func (c *pageChecker) checkBucket(id uint64, e element) error {
+	if len(e.value) < bucketHeader {
+		return c.damaged(id, "contains a table without a header")
+	}
+	root, inline := native.Uint64(e.value), e.value[bucketHeader:]
+	if root != 0 && len(inline) == 0 {
+		_, err := c.checkTree(root, keyRange{}, bytes.Equal(e.key, bucketLog))
+		return err
+	}
+	_, size, err := parseElements(inline)
+	isInlineLeaf := err == nil && root == 0 && typeOf(inline) == leafPage && size == uint64(len(inline))
+	if !isInlineLeaf {
+		return c.damaged(id, fmt.Sprintf("contains the damaged table %.64q", e.key))
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ func openStore(path string, readOnly bool) (*Store, error) {
 	case err != nil:
 		return nil, fmt.Errorf("cannot open the archive file: %w", err)
 	case info.Size() == 0:
-		return nil, &CorruptError{Path: path, Reason: "the file is empty"}
+		return nil, &CorruptError{Path: path, Reason: "the file is empty", remedy: restoreRemedy}
 	}
 	store := &Store{path: path, runSizes: defaultRunSizes(), changed: make(chan struct{})}
 	if err := store.open(readOnly); err != nil {
@@ -153,8 +153,8 @@ func (store *Store) open(readOnly bool) error {
 	return nil
 }
 
-// load reads the state of the file into memory.
-func (store *Store) load(tx *bbolt.Tx) error {
+// loadState reads the state bucket into memory.
+func (store *Store) loadState(tx *bbolt.Tx) error {
 	// Bypass table for this check, because rows of another format version may not have links.
 	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
 		return fmt.Errorf("cannot open %q: %w; check the path, or use the evtlog version that wrote the file", store.path, ErrFormat)
@@ -172,6 +172,14 @@ func (store *Store) load(tx *bbolt.Tx) error {
 		return err
 	}
 	store.cluster, store.member = string(cluster), string(member)
+	return nil
+}
+
+// load reads the state of the file and the end of its log into memory.
+func (store *Store) load(tx *bbolt.Tx) error {
+	if err := store.loadState(tx); err != nil {
+		return err
+	}
 	if k, _ := tableOf(tx, bucketLog).Cursor().Below(sequenceKey(math.MaxUint64)); len(k) >= 8 {
 		store.last = binary.BigEndian.Uint64(k)
 	}

@@ -45,7 +45,8 @@ var zstdCodec = &zstd.Codec{Level: zstd.SpeedFastest}
 
 // Footer is evtlog's metadata in a segment. The segment covers the range Prev < ID <= Last.
 type Footer struct {
-	// Lost lists the ranges within the segment whose records are known to be missing.
+	// Lost lists the ranges within the segment whose records are known to be missing. After a repair,
+	// a range can still contain records. If it contains one record of a key, it contains all of them.
 	Lost []archive.Span `json:"lost,omitempty"`
 	Prev evtid.ID       `json:"prev,omitzero"`
 	Last evtid.ID       `json:"last"`

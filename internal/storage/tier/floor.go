@@ -45,9 +45,12 @@ func FloorConflict(stream evtlog.StreamName, to archive.Floor, watermark evtid.I
 	return &archive.ConflictError{Stream: stream, Prev: to.Lost[len(to.Lost)-1].First.Prev(), Watermark: watermark}
 }
 
+// ReasonMissingObject explains why dropped records are unreachable if no object covers them.
+const ReasonMissingObject = `their Parquet object is not in the bucket; use the correct bucket, put the object back, or accept the loss with "evtlog restore"`
+
 const (
 	reasonDeleted = "they have expired or were deleted; resume reading after them"
-	reasonLost    = "they were unavailable when the archive was restored or copied; resume reading after them"
+	reasonLost    = "they were unavailable when the archive was restored, repaired or copied; resume reading after them"
 )
 
 // PlanRead plans a read from an archive without a bucket. It returns the subranges of r to read, in
@@ -108,6 +111,11 @@ func Narrow(r archive.Range, spans []archive.Span) (parts []archive.Range) {
 func Covers(spans []archive.Span, r archive.Range) bool {
 	parts := Narrow(r, spans)
 	return len(parts) == 1 && parts[0] == r
+}
+
+// Contains reports whether one of the spans contains id.
+func Contains(spans []archive.Span, id evtid.ID) bool {
+	return slices.ContainsFunc(spans, func(s archive.Span) bool { return !id.Less(s.First) && !s.Last.Less(id) })
 }
 
 // between returns the span of after < id <= to, or the zero Span if it is empty.

@@ -66,6 +66,9 @@ type Log interface {
 	Last(ctx context.Context, key string) (evtlog.ID, error)
 	// Read returns the records of a key in a window.
 	Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error]
+	// HasLost reports whether the archive's key index shows that a gap contained records of a key. The
+	// index knows the records that were damaged, but not those that expired.
+	HasLost(ctx context.Context, key string, gap *evtlog.GapError) (bool, error)
 	// VisibleEnd returns the ID up to which users may see the stream, which is the watermark if the
 	// stream uses Commit. With any durability, the epoch changes when a recovery may have undone records.
 	VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error)
