@@ -76,7 +76,9 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	o.run("replay cm/feed", false, "no such file")
 	o.run("restore --yes", true, "unknown (records after the last upload")
 	o.run("stream delete cm/feed --dry-run", true, "would delete")
-	o.records(900)
+	if got := o.run("replay cm/feed -o id", false, "are missing"); len(got) != 900 {
+		t.Fatalf("%d records before the gap, want 900", len(got))
+	}
 	o.run("stream delete cm/feed --yes", true, "deleted")
 	o.records(0)
 }
@@ -188,7 +190,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	if !slices.Equal(older, ids[:20]) || !slices.Equal(newer, ids[40:]) {
 		t.Fatalf("%d records before the gap, %d after it", len(older), len(newer))
 	}
-	o.run("doctor", true, "a restore could not recover")
+	o.run("doctor", true, "a restore or repair could not recover")
 }
 
 func TestDoctorChecksABucketWithoutAnArchive(t *testing.T) {

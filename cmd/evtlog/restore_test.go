@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -65,7 +66,7 @@ func TestRestoreNamesBothAlternativesAfterAnErasure(t *testing.T) {
 
 	o.run("restore --yes --from "+backup, false, "from the bucket alone")
 	o.run("restore --yes", true, "shop/orders")
-	wantNumbers(t, 1, "--data", dir)
+	wantNumbersAndGap(t, 1, "--data", dir)
 
 	o.run("restore --yes --from "+backup, false, "an empty bucket")
 	wantExit(t, exitOK, "", "", "restore", "--yes", "--from", backup, "--data", empty)
@@ -85,7 +86,7 @@ func TestRestoreAdviceKeepsTheBackupOfOtherStreams(t *testing.T) {
 	o.run("restore --yes --from "+backup, false, `"evtlog restore shop/payments"`)
 	o.run("restore shop/payments --yes --from "+backup, false, "Restore the remaining streams")
 	o.run("restore --yes", true, "shop/orders")
-	wantNumbers(t, 1, "--data", dir)
+	wantNumbersAndGap(t, 1, "--data", dir)
 	o.run("replay shop/payments", true, `"data":7`)
 }
 
@@ -133,4 +134,43 @@ func TestRestoreWarnsIfTheBucketIsAheadOfTheBackup(t *testing.T) {
 	for _, mode := range []string{"--dry-run", "--yes"} {
 		o.run("restore --from "+backup+" "+mode, true, "shop/orders that are newer than the backup")
 	}
+}
+
+// wantNumbersAndGap is like wantNumbers, for a stream in which a gap follows the numbers.
+func wantNumbersAndGap(t *testing.T, end int, where ...string) {
+	t.Helper()
+	wantNumbers(t, end, append([]string{"--limit", strconv.Itoa(end)}, where...)...)
+	if ids := (operator{t, where}).run("replay shop/orders -o id", false, "are missing"); len(ids) != end {
+		t.Fatalf("%d records before the gap, want %d", len(ids), end)
+	}
+}
+
+func TestRestoreFromTheBucketAloneEndsWithAGap(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 2)
+	dropOrders(t, dir)
+	o.run("restore --yes", true, "shop/orders")
+	wantNumbers(t, 2, "--data", dir) // an archive that was never lost gets no gap
+
+	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+	first := o.run("restore --yes", true, "shop/orders")
+	if again := o.run("restore --yes", true, "shop/orders"); !slices.Equal(again, first) {
+		t.Errorf("a second restore changed %q to %q", first, again)
+	}
+	wantNumbersAndGap(t, 2, "--data", dir)
+	appendAndUpload(t, dir, 2, 3)
+	o.run("backup --to "+filepath.Join(t.TempDir(), "backup"), true, "3 records")
+}
+
+func TestBackupNamesAStreamThatWasNeverArchived(t *testing.T) {
+	t.Parallel()
+	redis, dir, backups := redistest.Start(t), t.TempDir(), t.TempDir()
+	o := operator{t, []string{"--data", dir, "--redis", redis.URL()}}
+	rt := startProgram(t, dir, redis.URL())
+	redis.Do("XADD", "emq:{shop}:stream:forgotten", "*", "n", "0")
+	o.run("backup --to "+filepath.Join(backups, "running"), false, "shop/forgotten exists only in Redis")
+	noError(t, rt.Stop(t.Context()))
+	o.run("backup --to "+filepath.Join(backups, "stopped"), false, "shop/forgotten exists only in Redis")
 }

@@ -175,7 +175,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantExit(t, exitOK, "unknown (records after the last upload", "", "restore", "--data", dir, "--yes")
-	wantNumbers(t, 5, "--data", dir)
+	wantNumbersAndGap(t, 5, "--data", dir)
 }
 
 func TestDurabilityFlagAppliesToTheNamedStreams(t *testing.T) {

@@ -193,13 +193,26 @@ func (a *API) findEnds(ctx context.Context, file *filestore.Store, permission op
 	if err != nil {
 		unknown = append(unknown, fmt.Sprintf("cannot list all streams: %v", err))
 	}
-	stored := len(names)
-	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(permission, name) })
-	if len(names) < stored {
+	sys := a.newSystem(operation.Remove)
+	defer func() { _ = sys.Close(ctx) }()              // nothing was written
+	external, _ := a.externalStreams(operation.Remove) // they have their own warnings
+	unarchived, err := sys.NeverArchived(ctx, func(name evtlog.StreamName) bool {
+		root := backup.Root(name)
+		_, listed := slices.BinarySearch(names, root)
+		return listed || slices.Contains(external, root) || a.archives(root) // the stream may have been created just now
+	})
+	if err != nil {
+		unknown = append(unknown, fmt.Sprintf("cannot look for streams that exist only in Redis: %v", err))
+	}
+	stored := len(names) + len(unarchived)
+	isHidden := func(name evtlog.StreamName) bool { return !a.exposes(permission, name) }
+	names, unarchived = slices.DeleteFunc(names, isHidden), slices.DeleteFunc(unarchived, isHidden)
+	for _, name := range unarchived {
+		unknown = append(unknown, operation.NeverArchivedWarning(name))
+	}
+	if len(names)+len(unarchived) < stored {
 		unknown = append(unknown, "the backup omits streams that this server does not serve; to include them, use --data DIR instead of --server, or set http.tokens and use an admin token")
 	}
-	sys := a.newSystem(operation.Remove)
-	defer func() { _ = sys.Close(ctx) }() // nothing was written
 	for _, name := range names {
 		ends := streamEnds{name: name}
 		err := sys.Visit(ctx, name, func(stream *runtime.Stream) (err error) {
