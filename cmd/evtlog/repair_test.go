@@ -162,6 +162,7 @@ func TestDamagedParquetFileIsFoundAndRepaired(t *testing.T) {
 			wantNumbers(t, 5, "--data", dir)
 
 			damageFirstObject(t, dir, offset)
+			o.run("replay shop/orders", false, "evtlog archive repair --yes --data ")
 			o.run("archive repair --yes", true, "lost")
 			o.run("replay shop/orders", false, "are missing")
 			appendAndUpload(t, dir, 5, 6)

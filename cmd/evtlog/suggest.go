@@ -39,8 +39,8 @@ func (a *app) connectionFlagsFor(args []string) (flags []string, applies bool) {
 		return nil, false
 	}
 	usesStreams := target.Flag("server") != nil
-	usesNodes := target.CommandPath() == "evtlog archive status" || target.CommandPath() == "evtlog archive verify"
-	if !usesStreams && !usesNodes || slices.Contains(args, "--help") {
+	usesArchive := slices.Contains([]string{"evtlog archive status", "evtlog archive verify", "evtlog archive repair"}, target.CommandPath())
+	if !usesStreams && !usesArchive || slices.Contains(args, "--help") {
 		return nil, false
 	}
 	for _, name := range append([]string{"data"}, environmentFlags...) {
