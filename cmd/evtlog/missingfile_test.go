@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/evtlog/evtlog"
@@ -39,7 +40,9 @@ func TestDeletedOrReplacedArchiveFailsWritesAndHealth(t *testing.T) {
 			if err := orders.ArchiveAndTrim(ctx); !errors.Is(err, archive.ErrCorrupt) {
 				t.Errorf("archiving returned %v", err)
 			}
-			o.run("doctor", false, "the file was "+fate)
+			if advice := o.run("doctor", false, "the file was "+fate); slices.Contains(advice, "restart") {
+				t.Errorf("doctor suggests a restart, which would lose the records: %s", advice)
+			}
 
 			noError(t, os.Rename(file+".aside", file))
 			noError(t, orders.WaitArchived(ctx, id))

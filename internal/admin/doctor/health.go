@@ -30,6 +30,9 @@ func diagnoseComponent(c runtime.Component) Diagnosis {
 	if c.Err != nil {
 		detail += ": " + c.Err.Error()
 	}
+	if c.State == notice.Failed && c.Path == "archive" { // only the running process can read a deleted file
+		return failed("health", detail, "save the records before you stop the process")
+	}
 	if c.State == notice.Failed {
 		return failed("health", detail, "fix the cause, and restart the process")
 	}
