@@ -78,3 +78,19 @@ func TestStreamListCountsAllTiers(t *testing.T) {
 	want += fmt.Sprintf(`%d,"exact":true`, len(s.deadLetters(t)))
 	wantExit(t, exitOK, want, "", "stream", "list", "-o", "jsonl", "--data", s.dir)
 }
+
+func TestStreamListIncludesStreamsThatRedisHasLost(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "archive")
+	file, err := archivefile.Create(path)
+	noError(t, err)
+	_, err = file.Append(t.Context(), "q/kept", evtid.ID{}, archivetest.Records(1, 3))
+	noError(t, err)
+	noError(t, file.Close())
+	o := operator{t, []string{"--redis", redistest.Start(t).URL(), "--archive", path}}
+	o.run("stream list -o jsonl", true, `"stream":"q/kept"`)
+	o.run("stream list", true, "needs recovery")
+	if listed := o.run("stream list --queue other -o jsonl", true, ""); len(listed) > 0 {
+		t.Errorf("another queue contains %v", listed)
+	}
+}

@@ -43,8 +43,11 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 	if err != nil {
 		return nil, err
 	}
+	archived := op.archivedNames(ctx, sys)
+	names = append(names, archived...)
+	slices.Sort(names)
 	var streams []Stream
-	for _, name := range names {
+	for _, name := range slices.Compact(names) {
 		if !sys.CanAccess(name) {
 			continue
 		}
@@ -52,11 +55,34 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 		if err != nil {
 			return nil, err
 		}
-		if stream.Exists || sys.StoresMatch { // the in-process Redis may lack an archived stream
+		if stream.Exists || sys.StoresMatch || slices.Contains(archived, name) { // Redis may lack an archived stream
 			streams = append(streams, stream)
 		}
 	}
 	return streams, nil
+}
+
+// archivedNames returns the streams with archived records, which Redis may have lost. If the archive is
+// unavailable, it adds a warning instead.
+func (op ListStreams) archivedNames(ctx context.Context, sys *System) (names []evtlog.StreamName) {
+	if !op.WithTotals || sys.Archive == nil || sys.ListArchived == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, totalsTimeout)
+	defer cancel()
+	archived, err := sys.ListArchived(ctx)
+	if err != nil {
+		sys.warnings.add("cannot list the streams in the archive: %v", err)
+		sys.totalsTimedOut = ctx.Err() != nil
+		return nil
+	}
+	for _, s := range archived {
+		inQueue := op.Queue == "" || s.Name.Queue() == op.Queue
+		if inQueue && s.Floor.HasRecords(s.Watermark) && !s.Name.IsInternal() {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 // DescribeStream describes one stream in Redis and in the archive.
