@@ -22,10 +22,12 @@ type View[V any] struct {
 	log   entitylog.Log
 	apply func(*V, evtlog.Record) error
 
-	// lock is a cancellable mutex that guards current.
+	// lock is a cancellable mutex that guards the following fields.
 	lock chan struct{}
 	// current is nil if the next Read must start from the beginning.
 	current *projection[V]
+	// reported is the end of the newest loss that was logged.
+	reported evtlog.ID
 }
 
 // projection is the value of a view after the records from first to last.
@@ -46,7 +48,7 @@ type logStatus struct {
 // NewView returns a view of the events of es. Starting from the zero V, the view calls apply for each
 // event in the order of the log, and skips records without a key. Like [Config.Apply], apply must be
 // deterministic and have no side effects. If records expire, apply may see a key's later events without
-// its earlier ones.
+// its earlier ones. If a repair or a restore has left a gap, the view logs an error and skips the gap.
 func NewView[V, S, E any](es *Entities[S, E], apply func(view *V, key string, event E)) *View[V] {
 	applyRecord := func(value *V, r evtlog.Record) error {
 		if r.Key() == "" {
@@ -184,11 +186,21 @@ func (v *View[V]) records(ctx context.Context, after, to evtlog.ID) iter.Seq2[ev
 			next = to
 			for r, err := range v.log.Read(ctx, "", window) {
 				if gap := tier.AsGap(err); gap != nil {
+					v.reportLoss(gap)
 					next = gap.To
 				} else if !yield(r, err) {
 					return
 				}
 			}
 		}
+	}
+}
+
+// reportLoss logs each gap of lost records once. An error from Read would disable the view for good,
+// because a gap is permanent.
+func (v *View[V]) reportLoss(gap *evtlog.GapError) {
+	if tier.IsLoss(gap) && v.reported.Less(gap.To) {
+		v.reported = gap.To
+		v.log.Logger().Error("view omits lost records", "stream", v.log.Name(), "after", gap.After, "to", gap.To)
 	}
 }

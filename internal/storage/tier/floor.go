@@ -139,6 +139,9 @@ func AsGap(err error) *evtlog.GapError {
 	return gap
 }
 
+// IsLoss reports whether the records of a gap were lost, as opposed to expired or deleted.
+func IsLoss(gap *evtlog.GapError) bool { return gap.Reason == reasonLost }
+
 // SkipGaps is like a.Read, but continues after deleted or lost records instead of yielding a
 // GapError.
 func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
