@@ -134,6 +134,9 @@ func (a *app) showRepair(r *backup.Repair) error {
 		a.notify("the loss would be permanent; if a backup contains these records, pass it with --from")
 	case !r.DryRun && len(r.Damaged) > 0:
 		a.notify(`each damaged file was kept as NAME%s*; delete it when you no longer need it, because "evtlog erase" does not remove records from it`, backup.DamagedSuffix)
+		if r.Backup.Archive != nil {
+			a.notify("records that were erased after the backup was taken may have returned; erase those keys again")
+		}
 	}
 	return err
 }

@@ -140,7 +140,8 @@ func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *fi
 		if len(records) > 0 {
 			return records, nil
 		}
-		return r.findInBackup(ctx, stream.Name, ids)
+		records, err = r.readBackup(ctx, stream.Name, ids)
+		return ifEndsAt(records, ids.To), err
 	})
 	if err != nil {
 		return err
@@ -234,8 +235,8 @@ func prevOf(o objectstore.Object) evtid.ID {
 	return prev
 }
 
-// findInBackup returns the backup's copy of the records in ids, or nil if that copy is incomplete.
-func (r *Repair) findInBackup(ctx context.Context, stream evtlog.StreamName, ids archive.Range) (records []evtlog.Record, _ error) {
+// readBackup returns the backup's records in ids, or nil if the backup has a gap there.
+func (r *Repair) readBackup(ctx context.Context, stream evtlog.StreamName, ids archive.Range) (records []evtlog.Record, _ error) {
 	if r.Backup.Archive == nil {
 		return nil, nil
 	}
@@ -253,7 +254,7 @@ func (r *Repair) findInBackup(ctx context.Context, stream evtlog.StreamName, ids
 		}
 		records = append(records, record)
 	}
-	return ifEndsAt(records, ids.To), nil
+	return records, nil
 }
 
 // ifEndsAt returns records if the newest has the ID last, and otherwise nil. A copy without that record

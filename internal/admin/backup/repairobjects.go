@@ -15,6 +15,8 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
+var errRevivesErased = errors.New(`the backup contains records that were erased after it was taken; use a newer backup, or first erase the same keys from this one with "evtlog erase STREAM KEY --data BACKUP --yes"`)
+
 // Objects repairs the bucket of an intact archive. No program may use the streams meanwhile. A missing
 // object is an error, because the usual cause is a wrong bucket.
 func (r *Repair) Objects(ctx context.Context, local archive.Archive, streams []archive.Stream) error {
@@ -106,6 +108,12 @@ func (o *objectRepair) run(ctx context.Context, b bucketReader) error {
 		}
 		records = append(records, found...)
 	}
+	records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !o.footer.Deleted.Less(r.ID) })
+	slices.SortFunc(records, func(a, b evtlog.Record) int { return a.ID.Compare(b.ID) })
+	records = slices.CompactFunc(records, func(a, b evtlog.Record) bool { return a.ID == b.ID }) // an intact record may also have a copy
+	if isCounted := o.footer.Records > 0; isCounted && len(records) > o.footer.Records {
+		return errRevivesErased
+	}
 	if !o.repair.DryRun {
 		if err := o.store(ctx, b, original, records); err != nil {
 			return err
@@ -134,7 +142,7 @@ func (o *objectRepair) findCopies(ctx context.Context, ids archive.Range) (recor
 	dropped := archive.Range{After: ids.After, To: evtid.Earlier(ids.To, o.floor.Dropped)}
 	if dropped.After.Less(dropped.To) {
 		if len(tier.Narrow(dropped, o.floor.Lost)) == 0 { // a gap is permanent
-			records, err = o.repair.findInBackup(ctx, o.stream, dropped)
+			records, err = o.findDropped(ctx, dropped)
 		}
 		if err != nil {
 			return nil, err
@@ -156,6 +164,26 @@ func (o *objectRepair) findCopies(ctx context.Context, ids archive.Range) (recor
 	return records, nil
 }
 
+// findDropped returns the backup's copy of the records in ids, or nil if that copy is incomplete. The
+// record ids.To may have been erased, in which case a backup that knows that ID is complete without it.
+func (o *objectRepair) findDropped(ctx context.Context, ids archive.Range) ([]evtlog.Record, error) {
+	records, err := o.repair.readBackup(ctx, o.stream, ids)
+	if err != nil {
+		return nil, err
+	}
+	if len(records) == 0 {
+		return nil, nil
+	}
+	inBackup, err := o.repair.Backup.bounds(ctx, o.stream)
+	if err != nil {
+		return nil, err
+	}
+	if ids.To == inBackup.Dropped || ids.To == inBackup.watermark {
+		return records, nil
+	}
+	return ifEndsAt(records, ids.To), nil
+}
+
 // store replaces the object last, because readers find gaps only in the archive's floor, and would
 // silently skip the records that an intact object lacks.
 func (o *objectRepair) store(ctx context.Context, b bucketReader, original []byte, records []evtlog.Record) error {
@@ -168,9 +196,6 @@ func (o *objectRepair) store(ctx context.Context, b bucketReader, original []byt
 	for _, gap := range tier.Narrow(archive.Range{After: o.footer.Prev, To: o.footer.Last}, slices.Concat(o.floor.Lost, lost)) {
 		o.footer.Lost = tier.Union(append(o.footer.Lost, archive.Span{First: gap.After.Next(), Last: gap.To}))
 	}
-	records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !o.footer.Deleted.Less(r.ID) })
-	slices.SortFunc(records, func(a, b evtlog.Record) int { return a.ID.Compare(b.ID) })
-	records = slices.CompactFunc(records, func(a, b evtlog.Record) bool { return a.ID == b.ID }) // an intact record may also have a copy
 	data, err := segment.Encode(o.footer, records)
 	if err != nil {
 		return err

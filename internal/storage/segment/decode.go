@@ -225,7 +225,7 @@ func hasValidOffsets(groups []format.RowGroup, end int64) bool {
 }
 
 func (f *File) damaged(why string) error {
-	return fmt.Errorf(`%w: object %s is damaged: %s; replace the object with an intact copy, or stop your programs and run "evtlog archive repair --yes"`, archive.ErrCorrupt, f.name, why)
+	return fmt.Errorf(`%w: object %s is damaged: %s; replace the object with an intact copy, or stop your programs and run "evtlog archive repair --yes" (add --from BACKUP if you have a backup)`, archive.ErrCorrupt, f.name, why)
 }
 
 // matchesChecksum verifies bytes against the checksum with the index sum. Index 0 belongs to the
