@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -106,6 +107,9 @@ func TestCommitWritesNothingWithoutReservedIDs(t *testing.T) {
 		_, err := appendTo(wait.Context(t), s)
 		if !errors.Is(err, evtlog.ErrUnavailable) || !errors.Is(err, errArchiveUnavailable) || errors.As(err, new(*evtlog.UncertainError)) {
 			t.Errorf("%s returned %v, want a rejection that names the archive's error", way, err)
+		}
+		if err != nil && strings.Contains(err.Error(), "Redis") {
+			t.Errorf("%s blames Redis for a failure of the archive: %v", way, err)
 		}
 	}
 	if n := srv.Do("XLEN", s.name.Key()); n != ":0" {

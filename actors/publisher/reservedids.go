@@ -71,7 +71,7 @@ func (r *reservedIDs) extend(ctx context.Context, number int, ms int64) error {
 	case err == nil:
 		r.held = granted
 	case isCommit:
-		return fmt.Errorf("%w: cannot reserve IDs in the archive: %w", evtlog.ErrUnavailable, err)
+		return &reservationError{cause: err}
 	default:
 		r.cfg.Logger.Warn("cannot reserve IDs in the archive, appending without a reservation", "stream", r.stream, "err", err)
 		r.held = reservation.Range{Number: number, First: ms, Last: ms + (reservationRetryDelay + reservationMargin).Milliseconds()}
@@ -90,3 +90,14 @@ func (r *reservedIDs) release(ctx context.Context, lastUsed evtid.ID) {
 	defer cancel()
 	_ = r.cfg.Reserver.Release(ctx, lastUsed) // otherwise the next process takes another number
 }
+
+// reservationError matches [evtlog.ErrUnavailable], but omits that error's text, which blames Redis.
+type reservationError struct{ cause error }
+
+// Error implements error.
+func (e *reservationError) Error() string {
+	return "cannot reserve IDs in the archive: " + e.cause.Error()
+}
+
+// Unwrap returns [evtlog.ErrUnavailable] and the archive's error.
+func (e *reservationError) Unwrap() []error { return []error{evtlog.ErrUnavailable, e.cause} }
