@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/notice"
@@ -38,16 +35,7 @@ func (w *worker) restorePending(ctx context.Context, requests int64) error {
 	}
 	defer w.NotifyCatchUp() // the restore drops the unread records of catch-up streams
 	return restartIfOutdated(w.log.RestorePending(ctx, redislog.PendingRestore{
-		In: w.state, Requests: requests, Fetch: w.fetchArchived,
-		OnLost: func(s redislog.SkippedGroup) {
-			w.reportLost(s.Lost(w.cfg.Stream, fmt.Sprintf("another Redis client deleted %d of these records while they were pending, and the archive does not contain them", s.Pending)))
-		},
+		In: w.state, Requests: requests, Fetch: tier.Fetcher(w.arch, w.cfg.Stream),
+		OnLost: w.reportLost,
 	}))
-}
-
-func (w *worker) fetchArchived(ctx context.Context, id evtid.ID) (r evtlog.Record, found bool, err error) {
-	for r, err := range tier.SkipGaps(ctx, w.arch, w.cfg.Stream, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
-		return r, err == nil, err
-	}
-	return r, false, nil
 }

@@ -235,6 +235,26 @@ func TestErasureReachesTheRecordsThatAConsumerHasFetched(t *testing.T) {
 	}
 }
 
+func TestErasureReachesAFetchedRecordThatAnotherClientHasTrimmed(t *testing.T) {
+	s := newShop(t, name)
+	for _, key := range []string{"bob", ada, "cy"} {
+		put(t, s.Stream, key)
+	}
+	check(t, s.ArchiveAndTrim(s.ctx))
+	blocked, unblock := context.WithCancel(s.ctx)
+	defer unblock()
+	c := s.consume(s.Stream, true, func(string) error {
+		<-blocked.Done()
+		return nil
+	})
+	wait.For(t, "the fetch", func() bool { return c.Stats().Queued == 2 })
+
+	s.redis.Do("XTRIM", name.Key(), "MAXLEN", "0")
+	s.erase()
+	unblock()
+	s.wantHandled(c, "bob", "cy")
+}
+
 func TestErasedRecordDoesNotBecomeADeadLetter(t *testing.T) {
 	s := newShop(t, name)
 	put(t, s.Stream, ada)

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // UnarchivableError is returned when an erasure has removed everything except some entries that
@@ -58,6 +59,9 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if _, err := s.eraseFromRedis(ctx, matches, flush); err != nil {
 		return 0, err
 	}
+	if err := s.restorePending(ctx); err != nil {
+		return 0, err
+	}
 	n, err := b.Erase(ctx, s.name(), keys...)
 	if err != nil {
 		return n, err
@@ -80,6 +84,26 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		return n, &UnarchivableError{Stream: s.name(), Entries: unarchivable}
 	}
 	return n, nil
+}
+
+// restorePending restores the pending records that other Redis clients have removed. A consumer may still
+// have such a record in memory, and eraseCopies can recognise it only by its fields.
+func (s Stream) restorePending(ctx context.Context) error {
+	for {
+		state, err := s.Recovery.Sync(ctx)
+		if err != nil {
+			return err
+		}
+		if !state.Ready() {
+			return nil
+		}
+		err = s.Redis.RestorePending(ctx, redislog.PendingRestore{
+			In: state, Fetch: tier.Fetcher(s.Archive, s.name()), OnLost: func(l notice.Lost) { s.Observer.Emit(l) },
+		})
+		if !redislog.IsOutdated(err) {
+			return err
+		}
+	}
 }
 
 // eraseCopies removes the copies of matching records from the groups' catch-up streams.

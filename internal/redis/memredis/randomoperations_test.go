@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // operations are the steps of a workload. A step is chosen in proportion to its weight.
@@ -305,7 +306,7 @@ func (w *workload) acceptForeignTrim() {
 	w.log.AcceptRemovals(w.ctx, w.state())
 	w.log.RequestRestore(w.ctx)
 	w.log.RestorePending(w.ctx, redislog.PendingRestore{
-		In: w.state(), Requests: 1, OnLost: func(redislog.SkippedGroup) {},
+		In: w.state(), Requests: 1, OnLost: func(notice.Lost) {},
 		Fetch: func(_ context.Context, id evtid.ID) (evtlog.Record, bool, error) {
 			return evtlog.Record{ID: id}, !w.oneIn(4), nil
 		},

@@ -3,9 +3,11 @@ package redislog
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // restoreBytes limits the records that one script restores.
@@ -29,7 +31,7 @@ type PendingRestore struct {
 	// Fetch reads one record from the archive.
 	Fetch func(ctx context.Context, id evtid.ID) (r evtlog.Record, found bool, err error)
 	// OnLost is called after pending entries were acknowledged because the archive lacks them.
-	OnLost func(SkippedGroup)
+	OnLost func(notice.Lost)
 }
 
 // RestorePending copies archived records into the pending entries whose bodies another Redis client has
@@ -109,7 +111,8 @@ func (g *Group) restoreOldest(ctx context.Context, ids []evtid.ID, r PendingRest
 	}
 	lost, err := entriesOf(acknowledged, false)
 	if n := len(lost); n > 0 {
-		r.OnLost(SkippedGroup{Group: g.name, Span: Span{After: lost[0].ID.Prev(), To: lost[n-1].ID}, Pending: n})
+		skipped := SkippedGroup{Group: g.name, Span: Span{After: lost[0].ID.Prev(), To: lost[n-1].ID}, Pending: n}
+		r.OnLost(skipped.Lost(g.log.stream, fmt.Sprintf("another Redis client deleted %d of these records while they were pending, and the archive does not contain them", n)))
 	}
 	return ids, err
 }

@@ -272,3 +272,13 @@ func FillCounts(counts []archive.Count, through func(evtid.ID) (int64, error)) e
 	}
 	return nil
 }
+
+// Fetcher returns a function that reads one record of a stream. The ID must not be above the watermark.
+func Fetcher(a archive.Archive, stream evtlog.StreamName) func(context.Context, evtid.ID) (r evtlog.Record, found bool, err error) {
+	return func(ctx context.Context, id evtid.ID) (evtlog.Record, bool, error) {
+		for r, err := range SkipGaps(ctx, a, stream, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
+			return r, err == nil, err
+		}
+		return evtlog.Record{}, false, nil
+	}
+}
