@@ -252,6 +252,10 @@ type hangingArchive struct {
 }
 
 func (a *hangingArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (evtlog.ID, error) {
+	if a.hangs.Load() && stream == stream.Owner().Writers() { // the first append tries to reserve IDs, with a timeout
+		<-ctx.Done()
+		return evtlog.ID{}, ctx.Err()
+	}
 	if a.hangs.Load() {
 		<-a.released
 		return evtlog.ID{}, errors.New("unavailable")
