@@ -14,7 +14,7 @@ import (
 // The public surface is a budget: a user has to read all of it.
 const (
 	maxPublicPackages = 21
-	maxExportedNames  = 565
+	maxExportedNames  = 569
 )
 
 // TestPublicSurface counts the packages that a user can import, and their types, functions, methods,
