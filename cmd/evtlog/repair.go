@@ -31,7 +31,7 @@ func (a *app) archiveRepairCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "repair", Short: "Repair a damaged archive file or bucket", Args: noArgs,
 		Long: `Rewrite a damaged archive file or Parquet file with its intact records. The command takes
-damaged records from their copy in the bucket, the archive or a backup (--from). Records
+damaged records from the bucket, the archive, your Redis or a backup (--from). Records
 without a copy become a permanent gap, which reads report, so read the result of
 --dry-run first. Each damaged file is kept under another name.
 
@@ -52,7 +52,7 @@ You can safely interrupt the command and run it again.`,
 			}
 			defer func() { _ = release() }()
 			r := &backup.Repair{Bucket: target.bucket, Backup: source.source, DryRun: !yes}
-			err = a.withProgress(cmd.Context(), func(ctx context.Context) error { return repair(ctx, r, &target) })
+			err = a.withProgress(cmd.Context(), func(ctx context.Context) error { return a.repair(ctx, r, &target) })
 			if errors.Is(err, backup.ErrBucketNeeded) {
 				err = usageError(withRemedy(err, "pass the --bucket that your programs use"))
 			}
@@ -71,17 +71,19 @@ You can safely interrupt the command and run it again.`,
 	return cmd
 }
 
-func repair(ctx context.Context, r *backup.Repair, target *archiveFlags) error {
+func (a *app) repair(ctx context.Context, r *backup.Repair, target *archiveFlags) error {
 	if target.path == "" {
 		return repairBucketOfNodes(ctx, r, target)
 	}
 	// Errors about damage name the file, so accept the file of a data directory too.
 	dir, inDirectory := directoryOf(target.path)
 	if !inDirectory && target.data.dir == "" {
+		r.RedisURL = func() (string, error) { return a.redisURL, nil }
 		return r.File(ctx, target.path)
 	}
-	opts := datadir.Options{Purpose: purposeOf(!r.DryRun)}
+	opts := datadir.Options{Purpose: purposeOf(!r.DryRun), DefaultRedis: a.redisURL}
 	opts.History.Bucket = target.bucket
+	r.RedisURL = func() (string, error) { return dir.RedisURL(opts) }
 	var err error
 	r.Bucket, err = datadir.CheckRepair(ctx, dir, opts)
 	if err != nil {
@@ -131,7 +133,7 @@ func (a *app) showRepair(r *backup.Repair) error {
 	err := a.printObject(view, rows)
 	switch {
 	case r.DryRun && slices.ContainsFunc(r.Holes, isLost):
-		a.notify("the loss would be permanent; if a backup contains these records, pass it with --from")
+		a.notify("the loss would be permanent; if a backup or your own Redis contains these records, pass it with --from or --redis")
 	case !r.DryRun && len(r.Damaged) > 0:
 		a.notify(`each damaged file was kept as NAME%s*; delete it when you no longer need it, because "evtlog erase" does not remove records from it`, backup.DamagedSuffix)
 		if r.Backup.Archive != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
@@ -262,4 +263,41 @@ func TestRepairUsesABackupWhoseNewestRecordWasErased(t *testing.T) {
 	damageFirstObject(t, dir, -20)
 	o.run("archive repair --yes --from "+backup, true, "recovered")
 	wantNumbers(t, 2, "--data", dir)
+}
+
+func TestRepairTakesADamagedBlockFromRedisOnlyIfItIsComplete(t *testing.T) {
+	t.Parallel()
+	for event, want := range map[string]string{"nothing": "recovered", "restart": "recovered", "XDEL": "lost", "XTRIM": "lost", "FLUSHALL": "lost"} {
+		t.Run(event, func(t *testing.T) {
+			t.Parallel()
+			ctx, dir, redis := wait.Context(t), t.TempDir(), redistest.Start(t, "--appendonly", "yes")
+			o, key := operator{t, []string{"--data", dir, "--redis", redis.URL()}}, evtlog.StreamName("shop/orders").Key()
+			redis.Do("XADD", key, "*", "data", "0")
+			middle := redis.Do("XADD", key, "*", "data", "1", "note", "DoOmEd")
+			redis.Do("XADD", key, "*", "data", "2")
+			rt := startProgram(t, dir, redis.URL())
+			noError(t, openOrders(t, rt).ArchiveAndTrim(ctx))
+			noError(t, rt.Stop(ctx))
+			noError(t, os.RemoveAll(filepath.Join(datadir.Dir(dir).History(), "shop")))
+			flipBitOf(t, datadir.Dir(dir).Archive(), "DoOmEd")
+			switch event {
+			case "restart":
+				redis.Stop()
+				redis.Restart()
+			case "XDEL":
+				redis.Do(event, key, middle)
+			case "XTRIM":
+				redis.Do(event, key, "MAXLEN", "2")
+			case "FLUSHALL":
+				redis.Do(event)
+			}
+
+			operator{t, []string{"--data", dir}}.run("archive repair --yes", false, "--redis")
+			o.run("archive repair --yes", true, want)
+			if want == "recovered" {
+				redis.Do("FLUSHALL")
+				wantNumbers(t, 3, o.flags...)
+			}
+		})
+	}
 }

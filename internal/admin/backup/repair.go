@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
@@ -28,6 +29,9 @@ type Repair struct {
 	Bucket string
 	// Backup is the zero Store if there is no backup.
 	Backup Store
+	// RedisURL returns the URL of the operator's own Redis, or "". It is called only for a damaged block
+	// that has no other copy, and may be nil.
+	RedisURL func() (string, error)
 	// DryRun fills in the results, and changes nothing.
 	DryRun bool
 
@@ -141,7 +145,13 @@ func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *fi
 			return records, nil
 		}
 		records, err = r.readBackup(ctx, stream.Name, ids)
-		return ifEndsAt(records, ids.To), err
+		if err != nil {
+			return nil, err
+		}
+		if ifEndsAt(records, ids.To) != nil {
+			return records, nil
+		}
+		return r.findInRedis(ctx, stream.Name, ids)
 	})
 	if err != nil {
 		return err
@@ -203,6 +213,28 @@ func (r *Repair) findInBucket(ctx context.Context, stream archive.Stream, ids ar
 		ids.After = file.Last
 	}
 	return ifEndsAt(records, ids.To), nil
+}
+
+// findInRedis returns Redis's copy of a block, or nil if that copy may be incomplete. The copy contains
+// no erased record, because an erasure first moves the blocks to the bucket.
+func (r *Repair) findInRedis(ctx context.Context, stream evtlog.StreamName, ids archive.Range) ([]evtlog.Record, error) {
+	if r.RedisURL == nil || stream.IsInternal() {
+		return nil, nil
+	}
+	url, err := r.RedisURL()
+	if err != nil {
+		return nil, err
+	}
+	if url == "" {
+		return nil, nil
+	}
+	client, err := redislog.Open(ctx, redislog.Config{URL: url})
+	if err != nil {
+		return nil, fmt.Errorf("cannot look for a copy of the damaged records of %s: %w", stream, err)
+	}
+	defer client.Close()
+	records, err := client.Log(stream).ArchivedCopy(ctx, redislog.Span{After: ids.After, To: ids.To})
+	return ifEndsAt(records, ids.To), err
 }
 
 func otherArchiveError(stream evtlog.StreamName, bucket string) error {

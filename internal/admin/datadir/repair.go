@@ -35,5 +35,16 @@ func CheckRepair(ctx context.Context, dir Dir, opts Options) (bucket string, _ e
 	return dir.bucket(s), err
 }
 
+// RedisURL returns the URL in opts that reaches the directory's Redis, or "" for the in-process Redis.
+// It fails if opts names another Redis, or lacks the URL.
+func (d Dir) RedisURL(opts Options) (string, error) {
+	s, err := d.readSettings()
+	if err != nil {
+		return "", err
+	}
+	_, url, err := d.chooseRedis(s.orDefault(), opts)
+	return url, err
+}
+
 // RemoveSnapshots removes all entity snapshots of a directory that is not in use.
 func (d Dir) RemoveSnapshots() error { return snapshotstore.New(d.Snapshots(), "").Prune(nil) }

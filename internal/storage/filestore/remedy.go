@@ -12,7 +12,7 @@ const restoreRemedy = `move the file aside, and run "evtlog restore" (with --fro
 
 // advice returns the end of the error's message.
 func (e *CorruptError) advice() string {
-	return "; " + cmp.Or(e.remedy, fmt.Sprintf(`stop the process that uses the file, and run "evtlog archive repair --archive %s --yes" (add --from BACKUP if you have a backup)`, e.Path))
+	return "; " + cmp.Or(e.remedy, fmt.Sprintf(`stop the process that uses the file, and run "evtlog archive repair --archive %s --yes" (add --from BACKUP if you have a backup, and --redis URL to use the records in Redis)`, e.Path))
 }
 
 // WithRemedy wraps an error about a damaged file, and replaces the general advice of a
