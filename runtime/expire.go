@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 )
 
@@ -18,7 +19,7 @@ const openExpiryTimeout = 5 * time.Second
 func (s *Stream) newExpiryPolicy() *lifecycle.Policy {
 	opened := s.redis.Clock().Now()
 	return &lifecycle.Policy{
-		Stream: s.tiers(), Expire: s.cfg.Expire, Store: s.positions, Logger: s.rt.cfg.Logger,
+		Stream: s.tiers(), Expire: s.cfg.Expire, Store: s.positions, Logger: s.rt.cfg.Logger, Directory: bridge.DataDirectory(s.rt),
 		WouldDelete: func(ctx context.Context) (bool, error) {
 			n, err := s.countBefore(ctx, opened.Add(-s.cfg.Expire), 1)
 			return n > 0, err

@@ -39,6 +39,9 @@ func fillDisk(t *testing.T, rt *runtime.Runtime) *runtime.Stream {
 	if !errors.Is(err, evtlog.ErrNoSpace) {
 		t.Fatal(err)
 	}
+	if !strings.Contains(err.Error(), `"evtlog stream delete STREAM --yes --data `) {
+		t.Errorf("the error suggests no complete command: %v", err)
+	}
 	return big
 }
 

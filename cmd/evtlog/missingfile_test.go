@@ -44,6 +44,8 @@ func TestDeletedOrReplacedArchiveFailsWritesAndHealth(t *testing.T) {
 				t.Errorf("doctor suggests a restart, which would lose the records: %s", advice)
 			}
 
+			o.run("doctor", false, `"evtlog backup --to NEW_DIR --data `)
+
 			noError(t, os.Rename(file+".aside", file))
 			noError(t, orders.WaitArchived(ctx, id))
 		})

@@ -56,6 +56,7 @@ On SIGHUP, it reloads the TLS certificate, the tokens and the credentials in red
 				_, err := fmt.Fprint(a.stdout, plan)
 				return err
 			}
+			a.configuredFlags = connectionFlagsOf(cfg)
 			return a.serve(cmd.Context(), cfg, load)
 		},
 	}

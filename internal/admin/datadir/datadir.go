@@ -31,6 +31,7 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/busyfile"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
 
 // Dir is the path of a data directory.
@@ -43,7 +44,7 @@ func (d Dir) Archive() string { return filepath.Join(string(d), "archive.db") }
 func (d Dir) History() string { return filepath.Join(string(d), ownBucket) }
 
 // Settings returns the path of the settings file, directory.json.
-func (d Dir) Settings() string { return filepath.Join(string(d), "directory.json") }
+func (d Dir) Settings() string { return filepath.Join(string(d), suggest.SettingsFile) }
 
 // checkNoRedisFiles rejects a directory in which an earlier revision of evtlog ran a redis-server.
 // Ignoring the server's files could lose records, and loading them would execute the commands in them.

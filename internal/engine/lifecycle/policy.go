@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
 
 // Expiry deletes records for good, and depends on two inputs that can be wrong: a writer's Expire and
@@ -117,6 +118,8 @@ type Policy struct {
 	// WouldDelete reports whether any record or dead letter was older than Expire when the stream was opened.
 	WouldDelete func(context.Context) (bool, error)
 	Logger      *slog.Logger
+	// Directory is the path of the data directory, or "".
+	Directory string
 
 	mu sync.Mutex
 	// adopted is true once Expire was stored. A writer does that only once, so that it does not undo the
@@ -166,9 +169,10 @@ func (p *Policy) refusal(s StoredExpiry, reason string) error {
 	if s.Expire != 0 {
 		stored = "for " + s.Expire.String()
 	}
+	preview := suggest.Run(fmt.Sprintf("evtlog stream configure %s --expire %s --dry-run", p.Stream.name(), p.Expire), p.Directory)
 	return &evtlog.ConfigError{
 		Field: "Expire", Value: p.Expire.String(), Reason: fmt.Sprintf("%s (%s keeps its records %s)", reason, p.Stream.name(), stored),
-		Hint: "correct the value (m means minutes), or confirm it with the --expire flag of evtlog stream configure, or with Admin.ChangeSettings",
+		Hint: "correct the value (m means minutes), or " + preview + " and then confirm with --yes or Admin.ChangeSettings",
 	}
 }
 

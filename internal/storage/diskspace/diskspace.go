@@ -1,6 +1,8 @@
 // Package diskspace reports the size and free space of the file system that contains a directory.
 package diskspace
 
+import "github.com/evtlog/evtlog/internal/storage/suggest"
+
 // Space describes the capacity of a file system.
 type Space struct {
 	// Free is the number of bytes available to an unprivileged user.
@@ -16,5 +18,7 @@ const maxReserve = 32 << 20
 // needs some space too.
 func (s Space) Reserve() uint64 { return min(s.Size/16, maxReserve) }
 
-// FullRemedy is the advice in errors about a full disk.
-const FullRemedy = `enlarge the disk, remove other files from it, or delete a stream with "evtlog stream delete"`
+// FullRemedy returns the advice in errors about a full disk. dir contains the archive file or the bucket.
+func FullRemedy(dir string) string {
+	return "enlarge the disk, remove other files from it, or choose a stream to delete and " + suggest.Run("evtlog stream delete STREAM --yes", dir)
+}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
+	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
 
 // A location identifies the file that a Store has opened.
@@ -32,19 +33,23 @@ func locate(path string) (l location, err error) {
 // check returns an error unless the next start would open the same file. The operating system accepts
 // writes to a deleted file, and discards them when the process exits.
 func (l location) check() error {
-	const rescue = `keep this process running, because it can still read the records, and either move the file back or save them with "evtlog backup"`
 	now, err := os.Stat(l.path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return &CorruptError{Path: l.path, Reason: "the file was deleted or moved while it was open", remedy: rescue}
+		return &CorruptError{Path: l.path, Reason: "the file was deleted or moved while it was open", remedy: l.rescue()}
 	case err != nil:
 		return fmt.Errorf("cannot check the archive file: %w", err)
 	case !os.SameFile(l.info, now):
-		return &CorruptError{Path: l.path, Reason: "the file was replaced while it was open", remedy: rescue}
+		return &CorruptError{Path: l.path, Reason: "the file was replaced while it was open", remedy: l.rescue()}
 	case now.Size() < l.info.Size():
 		return &CorruptError{Path: l.path, Reason: "the file was overwritten while it was open", remedy: restoreRemedy}
 	}
 	return nil
+}
+
+func (l location) rescue() string {
+	return "keep this process running, because it can still read the records, and either move the file back or " +
+		suggest.Run("evtlog backup --to NEW_DIR", filepath.Dir(l.path))
 }
 
 // Err returns the reason why every write fails until an operator intervenes, or nil. If the file was
@@ -86,7 +91,7 @@ func (store *Store) hasRoom(size int) bool {
 }
 
 func (store *Store) full(cause error) error {
-	return fmt.Errorf("cannot write to %q: %w: %w; %s", store.path, ErrFull, cause, diskspace.FullRemedy)
+	return fmt.Errorf("cannot write to %q: %w: %w; %s", store.path, ErrFull, cause, diskspace.FullRemedy(filepath.Dir(store.location.path)))
 }
 
 // maxBallast is enough for a drop and the first step of a garbage collection.

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
+	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
 
 // Deleting a stream first writes a small object that marks the deletion, and only then removes the
@@ -35,11 +37,13 @@ func (d *dirStore) checkRoom(old Object, data []byte) error {
 	if isUnlimited || disk.Free >= disk.Reserve()/2+uint64(len(data)) {
 		return nil
 	}
-	return noSpaceError(data)
+	return d.noSpaceError(data)
 }
 
-func noSpaceError(data []byte) error {
-	return fmt.Errorf(`%w for an object of %d bytes; %s (if you have, return its space to the disk with "evtlog archive compact")`, evtlog.ErrNoSpace, len(data), diskspace.FullRemedy)
+func (d *dirStore) noSpaceError(data []byte) error {
+	dir := filepath.Dir(d.root)
+	return fmt.Errorf("%w for an object of %d bytes; %s (to return a deleted stream's space to the disk, stop the process and %s)",
+		evtlog.ErrNoSpace, len(data), diskspace.FullRemedy(dir), suggest.Run("evtlog archive compact --yes", dir))
 }
 
 // writePart writes partFile durably. The caller must hold the store's lock.
@@ -50,7 +54,7 @@ func (d *dirStore) writePart(data []byte) error {
 		err = writeOrRemove(d.path(partFile), data)
 	}
 	if errors.Is(err, syscall.ENOSPC) {
-		return noSpaceError(data)
+		return d.noSpaceError(data)
 	}
 	return err
 }
