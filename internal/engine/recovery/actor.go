@@ -53,7 +53,7 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 	if err != nil {
 		return activity.ErrUnfinished // the stream's monitor reports that Redis is unavailable
 	}
-	r.observed.Store(&state.Settings)
+	r.observed.Store(new(state.Settings))
 	if err := r.SettingsErr(); err != nil && state.Ready() {
 		return activity.WaitingError{Reason: err}
 	}
