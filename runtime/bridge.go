@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
-	"github.com/evtlog/evtlog/internal/engine/recovery"
 )
 
 // init provides the functions of package bridge, which documents them.

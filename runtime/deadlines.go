@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/runtime/internal/deadlines"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+	"github.com/evtlog/evtlog/internal/actors/deadlines"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 )
 
 func (l *entityLog) CheckDeadlines() error {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 // snapshotArchiveTimeout limits how long a snapshot delays the calls of its entity while the archive is failing.

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/deadlines"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
-	"github.com/evtlog/evtlog/runtime/internal/deadlines"
 )
 
 // Erase removes all records and dead letters with the given keys from Redis, the archive and the

@@ -8,8 +8,8 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/actors/memory"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/runtime/internal/memorybudget"
 )
 
 // startMemoryBudget sets rt.memory if Redis is in-process and has a memory limit. Any other Redis may have
@@ -23,15 +23,15 @@ func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
 		rt.consumerMemory = host.Primary().consumerMemory
 		return nil
 	}
-	memory, err := rt.client.Memory(ctx)
+	usage, err := rt.client.Memory(ctx)
 	if err != nil {
 		return err
 	}
-	if memory.Limit == 0 {
+	if usage.Limit == 0 {
 		return nil
 	}
-	rt.memory = &memorybudget.Evictor{Budget: memorybudget.New(memory.Limit), Client: rt.client, Streams: openStreams{rt}, Observer: rt.cfg.Observer}
-	rt.consumerMemory = redislog.NewConsumerMemory(memory.Limit)
+	rt.memory = &memory.Evictor{Budget: memory.New(usage.Limit), Client: rt.client, Streams: openStreams{rt}, Observer: rt.cfg.Observer}
+	rt.consumerMemory = redislog.NewConsumerMemory(usage.Limit)
 	context.AfterFunc(rt.ended, rt.memory.Close)
 	_, err = rt.system.Root().Start(ctx, rt.memory.Spec())
 	return err
@@ -79,7 +79,7 @@ func (s *Stream) archiverBudget() archiver.MemoryBudget {
 	return s.rt.memory
 }
 
-// openStreams implements [memorybudget.Streams], which documents its methods.
+// openStreams implements [memory.Streams], which documents its methods.
 type openStreams struct{ rt *Runtime }
 
 func (o openStreams) Names() (names []evtlog.StreamName) {

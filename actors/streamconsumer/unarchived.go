@@ -8,7 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/recovery"
+	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 

@@ -56,16 +56,16 @@ var sourceBugs = map[string]sourceBug{
 		line = strings.Replace(line, " or not has_marker()", "", 1)
 	}`},
 	// With Commit, a reader does not hold a record until it is archived.
-	"no-hold": {committedReads, "internal/engine/recovery/decide.go", "now.Published.Less(id)", "!ON && TEXT"},
+	"no-hold": {committedReads, "internal/actors/recovery/decide.go", "now.Published.Less(id)", "!ON && TEXT"},
 	// A held record is released when the watermark of another epoch passes it.
-	"stale-hold": {committedReads, "internal/engine/recovery/decide.go", "!now.Continues(read)", "!ON && TEXT"},
+	"stale-hold": {committedReads, "internal/actors/recovery/decide.go", "!now.Continues(read)", "!ON && TEXT"},
 	// A rollback keeps the atomic appends that were checked against the wrong history.
-	"no-undo": {noForks, "internal/engine/recovery/procedure.go", "case Undo:", `TEXT
+	"no-undo": {noForks, "internal/actors/recovery/procedure.go", "case Undo:", `TEXT
 	if ON {
 		return nil
 	}`},
 	// Recovery does not roll Redis back after a late archive write.
-	"no-rollback": {everyGroup, "internal/engine/recovery/decide.go", "!matches", "!ON && TEXT"},
+	"no-rollback": {everyGroup, "internal/actors/recovery/decide.go", "!matches", "!ON && TEXT"},
 	// An ordered group passes the entries that a late read has taken.
 	"no-gap-check": {keyOrder, "actors/streamconsumer/ordered.go", "m.followsOn(read)", "(ON || TEXT)"},
 	// One trim in ten goes one record past the watermark.
@@ -108,7 +108,7 @@ var sourceBugs = map[string]sourceBug{
 		}
 	}`},
 	// A process with the archive reports no loss.
-	"no-report": {everyLoss, "runtime/internal/lossdetector/lossdetector.go", "d.observer.Emit(notice.Lost{", `if ON && d.archive != nil {
+	"no-report": {everyLoss, "internal/actors/lossdetector/lossdetector.go", "d.observer.Emit(notice.Lost{", `if ON && d.archive != nil {
 		return
 	}
 	TEXT`},
@@ -125,20 +125,20 @@ var sourceBugs = map[string]sourceBug{
 		return nil
 	}`},
 	// A restore puts the group "a" at the head of the log.
-	"no-position": {keptPositions, "runtime/internal/positions/restore.go", "r.Records = records.byID", `TEXT
+	"no-position": {keptPositions, "internal/actors/positions/restore.go", "r.Records = records.byID", `TEXT
 	if _, has := r.Groups["a"]; ON && has {
 		r.Groups["a"] = redislog.Position{}
 	}`},
 	// A restore omits the group of FromNew.
-	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Postponed = map[string]redislog.Position{}", `TEXT
+	"no-new-group": {everyGroup, "internal/actors/positions/restore.go", "r.Postponed = map[string]redislog.Position{}", `TEXT
 	if ON {
 		delete(r.Groups, "n")
 	}`},
 	// A restore ends a pause.
-	"no-pause": {keptPause, "runtime/internal/positions/restore.go", "position.Unfinished = nil", `TEXT
+	"no-pause": {keptPause, "internal/actors/positions/restore.go", "position.Unfinished = nil", `TEXT
 	position.Paused = position.Paused && !ON`},
 	// A position covers the pending records.
-	"no-pending": {truePositions, "runtime/internal/positions/keeper.go", "requested := current.Version != k.newest.id", `TEXT
+	"no-pending": {truePositions, "internal/actors/positions/keeper.go", "requested := current.Version != k.newest.id", `TEXT
 	for group, at := range current.Groups {
 		if ON {
 			at.Unfinished = nil
@@ -146,7 +146,7 @@ var sourceBugs = map[string]sourceBug{
 		current.Groups[group] = at
 	}`},
 	// A restore of idempotency keys adds none.
-	"no-key-restore": {oneID, "internal/engine/recovery/procedure.go", "case RestoreKeys:", `TEXT
+	"no-key-restore": {oneID, "internal/actors/recovery/procedure.go", "case RestoreKeys:", `TEXT
 	if ON {
 		return nil
 	}`},

@@ -16,7 +16,7 @@ var transferEdits = []sourceEdit{
 	frequentSnapshots,
 	{"runtime/entity/causes.go", "recentCauses  = 256", "recentCauses = 8"},
 	{"runtime/entity/causes.go", "scannedCauses = 16384", "scannedCauses = 128"},
-	{"runtime/internal/deadlines/checkpoint.go", "checkpointInterval = 10_000", "checkpointInterval = 50"},
+	{"internal/actors/deadlines/checkpoint.go", "checkpointInterval = 10_000", "checkpointInterval = 50"},
 }
 
 // transferBugs are the seeded bugs that the transfers must find.
@@ -36,11 +36,11 @@ var transferBugs = map[string]sourceBug{
 	// An entity fires a deadline up to a second early.
 	"early-deadline": {transfers.DeadlinesOnce, "runtime/entity/deadline.go", "!d.deadline.After(d.now)", "(TEXT || ON && d.deadline.Sub(d.now) < time.Second)"},
 	// The scheduler ignores a deadline that has already passed when its record is read.
-	"no-overdue": {transfers.DeadlinesFire, "runtime/internal/deadlines/index.go", "x.set(timer{mark.At, r.ID})", "if !ON || mark.At > now.UnixMilli() { TEXT }"},
+	"no-overdue": {transfers.DeadlinesFire, "internal/actors/deadlines/index.go", "x.set(timer{mark.At, r.ID})", "if !ON || mark.At > now.UnixMilli() { TEXT }"},
 	// The scheduler forgets a deadline before its events are archived.
 	"no-deadline-wait": {transfers.DeadlinesFire, "runtime/entity/deadline.go", "es.waitArchived(ctx, r)", skipCall},
 	// A checkpoint omits the pending deadlines.
-	"empty-checkpoint": {transfers.DeadlinesFire, "runtime/internal/deadlines/checkpoint.go", "var fields []evtlog.Field", "TEXT; if ON { data = nil }"},
+	"empty-checkpoint": {transfers.DeadlinesFire, "internal/actors/deadlines/checkpoint.go", "var fields []evtlog.Field", "TEXT; if ON { data = nil }"},
 	// The streams in a backup of archive nodes end at different times.
 	"no-cut": {transfers.BackupConsistent, "internal/admin/backup/cut.go", "end.extend(ctx, dst, src)", skipCall},
 }

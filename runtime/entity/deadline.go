@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/runtime/internal/deadlines"
+	"github.com/evtlog/evtlog/internal/actors/deadlines"
 )
 
 // An entity fires its own overdue deadlines at the start of each turn, and the append's precondition

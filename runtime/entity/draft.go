@@ -7,9 +7,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/actors/deadlines"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
-	"github.com/evtlog/evtlog/runtime/internal/deadlines"
 )
 
 // draft accumulates the results of several calls to one entity, so that their events can be written

@@ -14,7 +14,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 )
 
 // maxWaitingCalls is the number of waiting calls at which a key rejects new ones.

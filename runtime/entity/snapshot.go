@@ -15,8 +15,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/eventjson"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 // A snapshot caches an entity's state in a Redis string or a file, so that a rebuild need not

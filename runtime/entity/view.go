@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
 // View is a read model, such as a leaderboard: a value of type V that is built in memory from the events

@@ -9,8 +9,8 @@ import (
 	"context"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/codec/producer"
-	"github.com/evtlog/evtlog/internal/engine/recovery"
 )
 
 var (

@@ -17,7 +17,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
@@ -28,11 +27,18 @@ import (
 // pageSize is the number of records that are read from Redis per request.
 const pageSize = 1000
 
+// Recovery makes Redis agree with the archive. Package recovery implements it, and documents the methods.
+type Recovery interface {
+	Sync(context.Context) (redislog.State, error)
+	Verify(context.Context) error
+	Suspend(context.Context) (resume func(), err error)
+}
+
 // Stream gives access to all storage tiers of one stream.
 type Stream struct {
 	Redis    *redislog.Log
 	Archive  archive.Archive
-	Recovery *recovery.Recoverer
+	Recovery Recovery
 	Observer notice.Observer
 	// Snapshots is nil if entity snapshots are stored in Redis.
 	Snapshots *snapshotstore.Store

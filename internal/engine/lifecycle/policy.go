@@ -69,7 +69,7 @@ func (s StoredExpiry) withClock(now time.Time, ran time.Duration) (next StoredEx
 	return s, true
 }
 
-// ExpiryStore keeps a [StoredExpiry] in the archive. Package runtime/internal/positions implements it.
+// ExpiryStore keeps a [StoredExpiry] in the archive. Package internal/actors/positions implements it.
 type ExpiryStore interface {
 	// Expiry reads the stored value, and changes nothing.
 	Expiry(ctx context.Context) (StoredExpiry, error)

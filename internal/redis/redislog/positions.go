@@ -14,7 +14,7 @@ import (
 )
 
 // This file reads the positions of consumer groups from Redis, and writes them back after Redis has
-// lost data. Package runtime/internal/positions stores them in the archive in between.
+// lost data. Package internal/actors/positions stores them in the archive in between.
 //
 // A group normally reads the live stream. If records are trimmed before it has finished them, it reads
 // copies from its own catch-up stream and is called lagging (see catchup.go). A Position combines the

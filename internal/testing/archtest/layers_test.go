@@ -18,7 +18,7 @@ var layers = [][]group{
 	{{"internal/http", "httplog", "console", "metrics", "runtime/embedded", "archive/replica"}},
 	{{"internal/admin"}},
 	{{"runtime"}},
-	{{"actors"}},
+	{{"actors", "internal/actors", "internal/engine/bridge"}},
 	{{"internal/engine"}},
 	{{"internal/redis"}, {"internal/storage", "archive", "archive/replica/client"}},
 	{{"internal/codec"}},

@@ -1,7 +1,7 @@
 // Package committed is an exhaustive model of the protocol for committed reads and for recovery after
 // Redis has lost data. It contains only tests.
 //
-// The comment of package internal/engine/recovery explains the protocol. The model calls that
+// The comment of package internal/actors/recovery explains the protocol. The model calls that
 // package's decisions (Needed, FirstPhase, Plan and Hold), and imitates the Lua scripts and the
 // publisher.
 //

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/actors/lossdetector"
 )
 
 // Between two checks, evtlog trims a stream without an archive, and then another client trims further.

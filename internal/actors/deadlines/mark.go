@@ -7,7 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/actors/lossdetector"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
 )
 
 // racingLog simulates one append between the two round trips of Info, so that the counts are newer

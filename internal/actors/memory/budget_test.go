@@ -1,4 +1,4 @@
-package memorybudget
+package memory
 
 import (
 	"context"

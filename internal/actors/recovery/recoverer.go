@@ -35,7 +35,7 @@ type Stored struct {
 }
 
 // Snapshots stores a stream's group positions and settings in the archive. Package
-// runtime/internal/positions implements it. The writes return [evtlog.ErrRecovering] if in.Epoch has
+// internal/actors/positions implements it. The writes return [evtlog.ErrRecovering] if in.Epoch has
 // ended or another process has interfered.
 type Snapshots interface {
 	// Stored reads the newest snapshot.

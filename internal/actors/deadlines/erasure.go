@@ -4,7 +4,7 @@ import (
 	"iter"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/runtime/internal/entitylog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 )
 
 // PartlyErased returns the keys that the caller must erase again. If a deadline fires or changes during

@@ -6,8 +6,8 @@ import (
 	"errors"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
-	"github.com/evtlog/evtlog/internal/engine/recovery"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 

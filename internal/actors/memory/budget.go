@@ -1,4 +1,4 @@
-// Package memorybudget shares the memory of the in-process Redis between all streams of a runtime.
+// Package memory shares the memory of the in-process Redis between all streams of a runtime.
 //
 // Records occupy memory in main streams, which receive appends, and in catch-up streams, which hold
 // copies of archived records for lagging consumer groups. Code that adds records to either kind
@@ -9,7 +9,7 @@
 // fail with [evtlog.ErrOutOfMemory] until there is room again.
 //
 // Idempotency keys cannot be evicted, so each stream has a share of their memory ([Budget.CheckKeyShare]).
-package memorybudget
+package memory
 
 import (
 	"context"
