@@ -97,8 +97,6 @@ func TestErrorsWrapAndDescribeTheirCause(t *testing.T) {
 		is    error
 		names []string // substrings that the message must contain
 	}{
-		{&evtlog.NotReplicatedError{Stream: stream, ID: at, Want: 2, Got: 1}, evtlog.ErrNotReplicated, []string{"cm/feed", at.String(), "1 of 2", "do not append"}},
-		{&evtlog.NotReplicatedError{Stream: stream, ID: at, Want: 2, Got: -1}, evtlog.ErrNotReplicated, []string{"unknown number of 2"}},
 		{&evtlog.FieldError{Index: 3, Name: "id", Reason: "reserved"}, evtlog.ErrBadField, []string{"index 3", `"id"`, "reserved"}},
 		{&evtlog.TooLargeError{Size: 9, Limit: 8}, evtlog.ErrTooLarge, []string{"9 bytes", "limit of 8", "append a reference"}},
 		{&evtlog.TooLargeError{Size: 9, Limit: 8, Batch: true}, evtlog.ErrTooLarge, []string{"batch of 9 bytes", "limit of 8", "smaller batches"}},

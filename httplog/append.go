@@ -218,7 +218,7 @@ func (h *Handler) appendBatch(q *appendRequest, batch [][]evtlog.Field) (done ap
 	}
 	for i, part := range parts {
 		id, duplicate, err := h.appendPart(q, parts, i)
-		if err != nil && !errors.Is(err, evtlog.ErrNotReplicated) {
+		if err != nil {
 			return done, h.partialAppendError(q, done, err)
 		}
 		done.lastIDs = append(done.lastIDs, id)

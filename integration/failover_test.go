@@ -2,7 +2,6 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -128,32 +127,5 @@ func TestRecordsLostInFailoverAreReported(t *testing.T) {
 	defer f.mu.Unlock()
 	if len(f.lost) != 1 || f.lost[0].Group != "" || f.lost[0].After != kept[49] || f.lost[0].To.Less(thrown[19]) || !f.lost[0].To.Less(next[0]) {
 		t.Errorf("reported as lost: %+v; want (%s, %s]", f.lost, kept[49], thrown[19])
-	}
-}
-
-// With StreamConfig.Replicas, an append that only the primary has stored must return an error.
-func TestUnreplicatedAppendReturnsError(t *testing.T) {
-	t.Parallel()
-	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
-	var kept []evtid.ID
-	wait.For(t, "ten committed records", func() bool {
-		id, err := f.log.Append(testContext(t), evtlog.F("v", "both"))
-		if err == nil {
-			kept = append(kept, id)
-		} else if !errors.Is(err, evtlog.ErrNotReplicated) { // the replica has only a second to reply
-			t.Fatal(err)
-		}
-		return len(kept) == 10
-	})
-	f.stopReplication()
-	id, err := f.log.Append(testContext(t), evtlog.F("v", "alone"))
-	var few *evtlog.NotReplicatedError
-	if !errors.As(err, &few) || few.Want != 1 || few.Got != 0 || few.ID != id {
-		t.Errorf("appended without a replica: %s, %v", id, err)
-	}
-	for _, id := range kept {
-		if f.replica.Do("XRANGE", key, id.Entry(), id.Entry()) != "*1" {
-			t.Errorf("%s was committed and is not on the replica", id)
-		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -366,39 +365,5 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 	}
 	if missing := 20 - heard; missing > 0 && holes == 0 {
 		t.Errorf("%d announcements are missing and no hole shows", missing)
-	}
-}
-
-func TestAppendWaitsForReplicas(t *testing.T) {
-	t.Parallel()
-	primary, replica := redistest.Start(t), redistest.Start(t)
-	proxy := faultproxy.Start(t, primary.Addr)
-	b := start(t, proxy.URL(), publisher.Config{Replicas: 1}, nil)
-	lonely, err := b.Append(wait.Context(t), evtlog.F("k", "1"))
-	var few *evtlog.NotReplicatedError
-	if !errors.As(err, &few) || few.ID != lonely || lonely.IsZero() || few.Want != 1 || few.Got != 0 {
-		t.Errorf("append without a replica: %s, %v", lonely, err)
-	}
-	host, port, err := net.SplitHostPort(primary.Addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	replica.Do("REPLICAOF", host, port)
-	wait.For(t, "the replica follows", func() bool {
-		_, err := b.Append(wait.Context(t), evtlog.F("k", "2"))
-		return err == nil
-	})
-	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "3")}, {evtlog.F("k", "4")}}...)
-	if err != nil || len(receipts) != 2 {
-		t.Errorf("batch with a replica: %v, %v", receipts, err)
-	}
-	// Drop only the reply to WAIT. The lookup finds the record, but the number of replicas is
-	// unknown.
-	proxy.Swallow(1, 1)
-	if id, err := b.Append(wait.Context(t), evtlog.F("k", "5")); !errors.As(err, &few) || few.Got != -1 || few.ID != id {
-		t.Errorf("append whose WAIT was lost: %s, %v", id, err)
-	}
-	if records := stored(t, b.log); records[0].ID != lonely {
-		t.Errorf("the under-replicated record is not in the stream: %#v", records[0])
 	}
 }

@@ -245,22 +245,19 @@ func (c *atomicCall) attempt(ctx context.Context) (AtomicResult, error) {
 	}
 	defer p.recycle(b)
 	switch r := &b.records[0]; {
-	case r.err != nil && !errors.Is(r.err, evtlog.ErrNotReplicated):
+	case r.err != nil:
 		return AtomicResult{}, r.err
 	case c.reply.Outcome == redislog.Duplicate:
-		return AtomicResult{ID: c.reply.ID, Duplicate: true, Epoch: c.reply.Epoch}, r.err
+		return AtomicResult{ID: c.reply.ID, Duplicate: true, Epoch: c.reply.Epoch}, nil
 	default:
-		return AtomicResult{ID: r.id, Epoch: c.reply.Epoch}, r.err
+		return AtomicResult{ID: r.id, Epoch: c.reply.Epoch}, nil
 	}
 }
 
 // finishUnwritten finishes an attempt whose outcome is not Written, for example because a
 // precondition failed. Such an outcome does not affect the publisher's health.
-func (w *writer) finishUnwritten(r *record, acked int) {
+func (w *writer) finishUnwritten(r *record) {
 	var err error
-	if r.atomic.reply.Outcome == redislog.Duplicate {
-		err = w.checkReplicas(r.atomic.reply.ID, acked)
-	}
 	if !r.clearID() { // the caller was given this ID as uncertain, and may call Resolve
 		err = &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errPreconditionFailed}
 	}

@@ -104,10 +104,6 @@ func (c *fakeConn) Publish(payload []byte) {
 	})
 }
 
-func (c *fakeConn) Wait(int, time.Duration) {
-	c.pending = append(c.pending, func() (int64, error) { return 0, nil })
-}
-
 func (c *fakeConn) Time() {
 	c.pending = append(c.pending, func() (int64, error) { return c.f.now().UnixMicro(), nil })
 }

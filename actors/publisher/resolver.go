@@ -98,7 +98,7 @@ func (s *resolver) applyVerdicts(ctx context.Context, q *inquiry) {
 			if r.atomic != nil {
 				r.atomic.reply = redislog.AtomicReply{Outcome: redislog.Written}
 			}
-			s.w.commit(r, -1)
+			s.w.commit(r)
 		case v == resend:
 			toResend = append(toResend, r)
 		case r.atomic != nil:
@@ -150,9 +150,6 @@ func (s *resolver) resend(records []*record) error {
 		}
 		w.conn.Append(r.id, r.fields)
 	}
-	if w.p.cfg.Replicas > 0 {
-		w.conn.Wait(w.p.cfg.Replicas, replicaTimeout)
-	}
 	if err := w.conn.Flush(); err != nil {
 		return err
 	}
@@ -169,18 +166,10 @@ func (s *resolver) resend(records []*record) error {
 			rejection = err
 		}
 	}
-	acked := 0
-	if w.p.cfg.Replicas > 0 {
-		n, err := w.conn.ReceiveInt()
-		if err != nil && !isRejection(err) {
-			return err
-		}
-		acked = int(n)
-	}
 	kept := []*record{}
 	for i, r := range records {
 		if accepted[i] {
-			w.commit(r, acked)
+			w.commit(r)
 		} else {
 			kept = append(kept, r)
 		}

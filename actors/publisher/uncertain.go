@@ -70,7 +70,7 @@ func (p *Publisher) lookUp(ctx context.Context, id evtid.ID) (verdict, error) {
 func (p *Publisher) resolveResult(id evtid.ID, err error) error {
 	var rejected *evtlog.RejectedError
 	switch {
-	case err == nil, errors.Is(err, evtlog.ErrNotReplicated):
+	case err == nil:
 		return nil
 	case errors.As(err, &rejected):
 		return err

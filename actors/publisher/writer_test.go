@@ -194,7 +194,6 @@ func TestAllowsDirect(t *testing.T) {
 		"after several records": {func(w *writer, _ *Config) { w.largestFlush = 2 }, false},
 		"after a rejection":     {func(w *writer, _ *Config) { w.healthErr = errBroken }, false},
 		"while others overtake": {func(w *writer, _ *Config) { w.ids.overtakes = 1 }, false},
-		"replicas must confirm": {func(_ *writer, cfg *Config) { cfg.Replicas = 1 }, false},
 	} {
 		p := newFakePublisher(t, &fakeStream{}, Config{})
 		c.change(&p.writer, &p.cfg)

@@ -289,12 +289,11 @@ func fieldsOf(body string) []evtlog.Field {
 	return []evtlog.Field{evtlog.F("body", body), evtlog.F("pad", pad)}
 }
 
-// replyOf returns the outcome of an append from its error. The record is committed if the
-// error is nil, or an *evtlog.NotReplicatedError.
+// replyOf returns the outcome of an append from its error.
 func replyOf(err error, at id) (string, id) {
 	var open *evtlog.UncertainError
 	switch {
-	case err == nil, errors.Is(err, evtlog.ErrNotReplicated):
+	case err == nil:
 		return ok, at
 	case errors.As(err, &open):
 		return uncertain, open.ID

@@ -118,7 +118,10 @@ var sourceBugs = map[string]sourceBug{
 	}
 	TEXT`},
 	// An append with Commit does not wait for the archive.
-	"no-wait": {keptCommits, "runtime/archivewait.go", "s.cfg.Durability != Commit || !acceptedByRedis(err)", "ON || TEXT"},
+	"no-wait": {keptCommits, "runtime/archivewait.go", "confirm(ctx context.Context, id evtid.ID, err error) error {", `TEXT
+	if ON {
+		return err
+	}`},
 	// A stop does not archive the remaining records, which the in-process Redis then loses.
 	"no-flush": {present, "actors/archiver/flush.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
 	if ON {

@@ -139,26 +139,3 @@ func TestOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	check(t, err)
 	wantRecords(t, s.Key("a"), id.Prev(), id)
 }
-
-// Redis's WAIT covers only the writes of its own connection, but the retry uses a new connection.
-func TestRetryWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
-	t.Parallel()
-	ctx, srv := wait.Context(t), redistest.Start(t)
-	host, port, _ := strings.Cut(srv.Addr, ":")
-	replica := redistest.Start(t, "--replicaof", host, port)
-	wait.For(t, "the replica", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
-	replica.Pause()
-	var s *runtime.Stream
-	precondition := evtlog.Precondition{IdempotencyKey: "x"}
-	for range 2 {
-		s = open(t, srv.URL(), runtime.StreamConfig{Replicas: 1})
-		id, _, err := s.AppendAtomic(ctx, precondition, event)
-		wantError(t, err, evtlog.ErrNotReplicated)
-		wantRecords(t, s, id)
-	}
-	replica.Resume()
-	wait.For(t, "the confirmation", func() bool { _, _, err := s.AppendAtomic(ctx, precondition, event); return err == nil })
-	if n := replica.Do("XLEN", name.Key()); n != ":1" {
-		t.Errorf("the replica has %s records", n)
-	}
-}

@@ -24,7 +24,7 @@ func outcomeOfAppend(ctx context.Context, stream *runtime.Stream, fields ...evtl
 		err = stream.Resolve(ctx, uncertain.ID)
 	}
 	switch {
-	case err == nil, errors.Is(err, evtlog.ErrNotReplicated):
+	case err == nil:
 		return "written"
 	case errors.As(err, new(*evtlog.UncertainError)):
 		return "still uncertain"

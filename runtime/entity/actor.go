@@ -192,9 +192,6 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E], requestID string) (d
 // answerUncertain checks whether the failed append may still have written its records. If so, it
 // returns an UncertainError to each call that contributed events.
 func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
-	if unreplicated, ok := errors.AsType[*evtlog.NotReplicatedError](err); ok {
-		err = &evtlog.UncertainError{Stream: e.log.Name(), ID: unreplicated.ID, Err: err}
-	}
 	if _, ok := errors.AsType[*evtlog.UncertainError](err); !ok {
 		return
 	}

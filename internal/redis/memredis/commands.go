@@ -39,7 +39,6 @@ var dataCommands = map[string]handler{
 var clientCommands = map[string]handler{
 	"CLIENT KILL": clientKill, "CLIENT LIST": clientList, "CLIENT SETNAME": clientSetName, "CONFIG RESETSTAT": resetStat,
 	"EVAL": eval, "EVALSHA": evalSHA, "SCRIPT FLUSH": scriptFlush, "SCRIPT LOAD": scriptLoad, "SUBSCRIBE": subscribe,
-	"WAIT": waitForReplicas,
 }
 
 // command is a parsed command with its arguments.

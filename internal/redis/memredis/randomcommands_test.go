@@ -87,7 +87,7 @@ var rareTemplates = []string{"DEL %S", "RENAME %S %S", "SET %S v; XLEN s; DEL s 
 
 // clientTemplates are sent outside scripts and transactions.
 var clientTemplates = []string{
-	"CLIENT SETNAME %M", "CLIENT LIST", "CLIENT KILL ID 999999999", "CONFIG RESETSTAT", "WAIT 0 1", "SCRIPT FLUSH",
+	"CLIENT SETNAME %M", "CLIENT LIST", "CLIENT KILL ID 999999999", "CONFIG RESETSTAT", "SCRIPT FLUSH",
 	"SCRIPT LOAD return; EVALSHA %HASH 0", "EVALSHA %HASH 0", "MULTI; INCR %K; NOSUCH; EXEC", "EXEC",
 	// In a transaction, Redis rejects too few arguments earlier than the in-process Redis; see the package comment.
 	"XADD %S %NEXT f",

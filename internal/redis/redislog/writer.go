@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// Writer pipelines the appends to one stream on a dedicated connection. Append, Publish and Wait
+// Writer pipelines the appends to one stream on a dedicated connection. Append, Publish and Time
 // buffer a command, Flush sends the buffer, and the Receive methods read one reply each, in order.
 // The caller must limit how much is in flight.
 //
@@ -60,22 +60,11 @@ func (w *Writer) Publish(payload []byte) {
 	})
 }
 
-// Wait buffers a WAIT command, whose reply is the number of replicas that confirmed all earlier
-// writes within timeout.
-func (w *Writer) Wait(replicas int, timeout time.Duration) {
-	w.endAtomic()
-	w.conn.send(command{"WAIT", replicas, millis(timeout)})
-	w.conn.Block = max(w.conn.Block, timeout)
-}
-
 // Flush sends what is encoded. All replies that are outstanding then are due
-// within CommandTimeout (and the longest Wait among them). The error is a
-// [*ConnError].
+// within CommandTimeout. The error is a [*ConnError].
 func (w *Writer) Flush() error {
 	w.endAtomic()
-	err := w.conn.Flush()
-	w.conn.Block = 0
-	return err
+	return w.conn.Flush()
 }
 
 // Await waits at most d for the next reply, and reports whether it is a successful XADD reply. It
@@ -93,8 +82,8 @@ func (w *Writer) ReceiveAppend(id evtid.ID) error {
 	return err
 }
 
-// ReceiveInt reads the reply of the oldest outstanding command, a Publish or a
-// Wait. Errors are those of ReceiveAppend.
+// ReceiveInt reads the reply of the oldest outstanding command, a Publish.
+// Errors are those of ReceiveAppend.
 func (w *Writer) ReceiveInt() (int64, error) { return receiveAs(w.conn, redis.Int64) }
 
 // Probe returns the error that an append would get now, such as [evtlog.ErrOutOfMemory], and writes

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // TestWriterKeepsTwoFlushesInFlight keeps two flushes in flight, as the publisher does.
@@ -55,7 +54,6 @@ func TestWriterRejections(t *testing.T) {
 	w.Append(at(4), nil)
 	w.Append(at(6), nil)
 	w.Publish([]byte("x"))
-	w.Wait(0, time.Second)
 	if err := w.Flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -72,10 +70,8 @@ func TestWriterRejections(t *testing.T) {
 	if err := w.ReceiveAppend(at(6)); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 {
-		if n, err := w.ReceiveInt(); err != nil || n != 0 {
-			t.Fatalf("%d, %v", n, err)
-		}
+	if n, err := w.ReceiveInt(); err != nil || n != 0 {
+		t.Fatalf("%d, %v", n, err)
 	}
 
 	other := l.client.Log(stream(t, "cm", "other"))
@@ -106,7 +102,7 @@ func appendOne(w *Writer, n int) error {
 // and then the connection is closed.
 func TestWriterLeavesAReplica(t *testing.T) {
 	t.Parallel()
-	primary, l := realLog(t, "--repl-diskless-sync-delay", "0")
+	primary, _ := realLog(t)
 	replica, rl := realLog(t)
 	w := writerOf(t, rl)
 	host, port, _ := net.SplitHostPort(primary.Addr)
@@ -132,44 +128,6 @@ func TestWriterLeavesAReplica(t *testing.T) {
 	}
 	if conn.Err() == nil {
 		t.Fatal("a connection to a replica is kept")
-	}
-	fill(t, l, 1, 1)
-	wait.For(t, "the replica has the record", func() bool { return replica.Do("XLEN", l.stream.Key()) == ":1" })
-	pw := writerOf(t, l)
-	pw.Append(at(2), nil)
-	pw.Wait(1, wait.Timeout)
-	if err := pw.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	if err := pw.ReceiveAppend(at(2)); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := pw.ReceiveInt(); err != nil || n != 1 {
-		t.Fatalf("WAIT: %d, %v", n, err)
-	}
-}
-
-// TestWaitLongerThanCommandTimeout: the time that WAIT may take is added.
-func TestWaitLongerThanCommandTimeout(t *testing.T) {
-	t.Parallel()
-	srv, _ := realLog(t)
-	var h shortDeadlines
-	l := openAt(t, Config{URL: srv.URL(), Dialer: h.dial}).Log(feed(t))
-	w := writerOf(t, l)
-	w.Append(at(1), nil)
-	w.Wait(0, time.Hour)
-	h.leave(0)
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.ReceiveAppend(at(1)); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := w.ReceiveInt(); err != nil || n != 0 {
-		t.Fatalf("%d, %v", n, err)
-	}
-	if err := appendOne(w, 2); !isConnError(err) {
-		t.Fatalf("the next flush has the time of the WAIT too: %v", err)
 	}
 }
 

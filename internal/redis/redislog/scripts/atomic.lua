@@ -91,7 +91,6 @@ local function check_once(once, known)
   if keys_missing then return 'RECOVERING' end
   local first = known or by_once[once]
   if not first then return nil end
-  pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
   return 'DUPLICATE ' .. first
 end
 
