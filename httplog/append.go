@@ -24,19 +24,16 @@ type appendRequest struct {
 	r      *http.Request
 	stream *runtime.Stream
 	// log is the target of the append: the key named in the query, or else the whole stream.
-	log          runtime.Log
-	precondition evtlog.Precondition
-	// producer is nil unless the request carries the Producer-* headers of an idempotent producer.
-	producer       *producerBatch
+	log            runtime.Log
+	precondition   evtlog.Precondition
 	waitForArchive bool
 	scope          idempotencyScope
 }
 
-// idempotencyScope is a namespace for idempotency keys and producer IDs, as returned by
-// [Options.IdempotencyScope].
+// idempotencyScope is a namespace for idempotency keys, as returned by [Options.IdempotencyScope].
 type idempotencyScope string
 
-// qualify prefixes an idempotency key or a producer ID with the scope. A client cannot forge the
+// qualify prefixes an idempotency key with the scope. A client cannot forge the
 // prefix, because headers cannot contain the control character that starts it.
 func (s idempotencyScope) qualify(name string) string {
 	if s == "" || name == "" {
@@ -86,8 +83,7 @@ func (h *Handler) serveWrite(w http.ResponseWriter, r *http.Request, name evtlog
 	return h.servePost(w, q, batch)
 }
 
-// servePost appends the batch and replies with 204 and the ID of the last record. A new batch from
-// an idempotent producer is confirmed with 200 instead.
+// servePost appends the batch and replies with 204 and the ID of the last record.
 func (h *Handler) servePost(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field) error {
 	if len(batch) == 0 {
 		return errNoEvent
@@ -102,9 +98,6 @@ func (h *Handler) servePost(w http.ResponseWriter, q *appendRequest, batch [][]e
 	}
 	if err := h.waitArchived(q, done); err != nil {
 		return err
-	}
-	if q.producer != nil {
-		return q.producer.confirm(w, q.r, done)
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -128,13 +121,6 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 	q.waitForArchive, err = parseWait(stream, query)
 	if err != nil {
 		return nil, err
-	}
-	q.producer, err = parseProducer(r, q.log, q.scope)
-	if err != nil {
-		return nil, err
-	}
-	if q.producer != nil && q.precondition != (evtlog.Precondition{}) {
-		return nil, badRequest("producer headers cannot be combined with Idempotency-Key or if-last; send only the producer headers, which already deduplicate and order batches")
 	}
 	return q, nil
 }
@@ -181,7 +167,10 @@ func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
 var unsupportedHeaders = map[string]string{
 	"If-Last":                "use the if-last query parameter",
 	"If-Match":               "use the if-last query parameter",
-	"Stream-Seq":             "use the if-last query parameter or an idempotent producer",
+	"Stream-Seq":             "use the if-last query parameter",
+	"Producer-Id":            "send an Idempotency-Key header to deduplicate retries",
+	"Producer-Epoch":         "send an Idempotency-Key header to deduplicate retries",
+	"Producer-Seq":           "send an Idempotency-Key header to deduplicate retries",
 	"Stream-Closed":          "append a final event instead of closing the stream",
 	"Stream-Ttl":             "set expire in the server's configuration",
 	"Stream-Expires-At":      "set expire in the server's configuration",
@@ -244,15 +233,13 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 		rest = slices.Concat(parts[1:]...)
 	}
 	switch {
-	case q.producer != nil:
-		return q.producer.append(ctx, &h.deferred, q.producer.part(i, len(parts)), records, rest)
 	case len(records) == 1 && precondition == (evtlog.Precondition{}):
 		id, err = q.log.Append(ctx, records[0]...)
 		return id, false, err
 	case i > 0 && precondition.IdempotencyKey != "":
 		precondition.IdempotencyKey += "\x00" + strconv.Itoa(i) // cannot collide: headers contain no NUL
 	}
-	id, duplicate, err = bridge.ProducerLog(q.log).AppendConditional(ctx, precondition, records, rest)
+	id, duplicate, err = bridge.AppendPart(ctx, q.log, precondition, records, rest)
 	if precondition != q.precondition && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // report the key as the client sent it
 		err = fmt.Errorf("%w: %.100q; use a new idempotency key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
 	}
@@ -269,7 +256,7 @@ func (h *Handler) partialAppendError(q *appendRequest, done appendResult, err er
 	h.logFailure(q.r, err)
 	progress := fmt.Sprintf("the first %d records were appended, up to %s", done.records, done.last())
 	status, _ := statusOf(err)
-	if idempotent := q.producer != nil || q.precondition.IdempotencyKey != ""; idempotent && status >= http.StatusInternalServerError {
+	if q.precondition.IdempotencyKey != "" && status >= http.StatusInternalServerError {
 		return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s, but appending the rest failed (%s); retry the request", progress, publicReason(err))}
 	}
 	return &statusError{http.StatusFailedDependency, fmt.Errorf("%s, and must not be sent again. Appending the rest failed: %s", progress, publicText(err))}
@@ -353,8 +340,8 @@ const putIdempotencyKey = "\x00create"
 // servePut replies with 201 if the request created the stream, and with 200 otherwise. The optional
 // body contains the first records of the stream or key.
 func (h *Handler) servePut(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field, created bool) error {
-	if q.producer != nil || q.precondition != (evtlog.Precondition{}) {
-		return badRequest("PUT does not support Idempotency-Key, if-last or producer headers; use POST")
+	if q.precondition != (evtlog.Precondition{}) {
+		return badRequest("PUT does not support Idempotency-Key or if-last; use POST")
 	}
 	if err := h.opts.Authorize(q.r, q.stream.Name(), Read); err != nil {
 		return serveWriteOnlyPut(w, batch, err)

@@ -35,7 +35,9 @@ func TestAppend(t *testing.T) {
 	}
 	post(`{"text":"`+strings.Repeat("x", 1000)+`"}`).want(t, "a large body", 413, "too large")
 	post(`{"a":"b"}`, "Content-Type", "text/plain").want(t, "another type", 415, "application/json")
-	post(`{"a":"b"}`, "Producer-Id", "p").want(t, "a producer", 400, "Producer-Id")
+	for _, header := range []string{"Producer-Id", "Producer-Epoch", "Producer-Seq"} {
+		post(`{"a":"b"}`, header, "0").want(t, header, 400, "Idempotency-Key")
+	}
 	s.do(http.MethodPost, "/cm/mirror", `{"a":"b"}`).want(t, "a read-only stream", 405, "read-only")
 	if got := s.get("/cm/feed"); got.body != all.body {
 		t.Errorf("a rejected request has appended: %s", got.body)

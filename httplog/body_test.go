@@ -3,6 +3,7 @@ package httplog
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -107,12 +109,6 @@ func TestRetryOfLargeBatchIsComparedAsAWhole(t *testing.T) {
 		s.do("POST", path, first, "Idempotency-Key", "a").want(t, "the first request", 204, "")
 		s.do("POST", path, second, "Idempotency-Key", "a").want(t, "another length", 422, `"a"`)
 		s.wantEvents(path, first)
-
-		path += "-producer"
-		s.produce(path, 0, 0, first).want(t, "the first batch", 200, "")
-		s.produce(path, 0, 0, second).want(t, "a batch of another length", 403, "nothing was appended")
-		s.produce(path, 0, 0, first).want(t, "a retry", 204, "")
-		s.wantEvents(path, first)
 	}
 	s.redis.Do("DEL", redislog.IdempotencyKey(s.log.Name(), wire.NewIdempotencyTag("2", "a", nil).Hash))
 	s.do("POST", "/cm/feed?key=2", numbers(0, 600), "Idempotency-Key", "a").want(t, "after the first part has expired", 424, `"a"`)
@@ -157,4 +153,49 @@ func TestPut(t *testing.T) {
 	s.append(1)
 	s.do("PUT", "/cm/feed", "3").want(t, "a stream with records", 409, "with POST")
 	s.wantLength(1)
+}
+
+// wantHeader checks the status and one header.
+func (a reply) wantHeader(t *testing.T, what string, status int, name, value string) {
+	t.Helper()
+	if a.status != status || a.head.Get(name) != value {
+		t.Errorf("%s: %d %q with %s %q, want %d with %q", what, a.status, a.body, name, a.head.Get(name), status, value)
+	}
+}
+
+// numbers returns a JSON array of the integers in [first, end).
+func numbers(first, end int) string {
+	var all []int
+	for n := first; n < end; n++ {
+		all = append(all, n)
+	}
+	text, _ := json.Marshal(all)
+	return string(text)
+}
+
+// wantEvents compares all events of a log with a JSON array. The path has a query.
+func (s *site) wantEvents(path, want string) {
+	s.t.Helper()
+	var records []struct{ Data json.RawMessage }
+	whole := s.get(path+"&offset=-1", "Sec-Fetch-Mode", "cors")
+	if err := json.Unmarshal([]byte(whole.body), &records); err != nil {
+		s.t.Fatalf("%d %.200s: %v", whole.status, whole.body, err)
+	}
+	var events []string
+	for _, r := range records {
+		events = append(events, string(r.Data))
+	}
+	if got := "[" + strings.Join(events, ",") + "]"; got != want {
+		s.t.Errorf("%s has %d events, %.200s, want %.200s", path, len(events), got, want)
+	}
+}
+
+func TestLargestRecordWithIdempotencyKeyIsArchived(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	if _, err := s.rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/kept", Archive: archivetest.NewMemory()}); err != nil {
+		t.Fatal(err)
+	}
+	event := `"` + strings.Repeat("x", evtlog.MaxRecordBytes-len(`data""`)) + `"`
+	s.do("POST", "/cm/kept?wait=archive", event, "Idempotency-Key", "1").want(t, "the largest record", 204, "")
 }

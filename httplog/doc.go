@@ -50,5 +50,5 @@
 // header Idempotent-Replayed: true. Reusing a key with different records fails with 422.
 //
 // The protocol's idempotent producers, which send Producer-Id, Producer-Epoch and Producer-Seq, are
-// deduplicated too, and their batches are appended in sequence order.
+// not supported. Their requests fail with 400, because ignoring the headers would store duplicates.
 package httplog

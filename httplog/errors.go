@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -21,14 +20,6 @@ type statusError struct {
 
 func (e *statusError) Error() string { return e.err.Error() }
 func (e *statusError) Unwrap() error { return e.err }
-
-// headerError is an error that adds numeric headers to the response.
-type headerError struct {
-	error
-	headers map[string]uint64
-}
-
-func (e *headerError) Unwrap() error { return e.error }
 
 var errMethod = &statusError{http.StatusMethodNotAllowed, errors.New("method not allowed: streams support GET, HEAD, POST and PUT; to delete a stream, use the evtlog command")}
 
@@ -48,14 +39,9 @@ func (h *Handler) writeError(w http.ResponseWriter, r *http.Request, err error) 
 	status, next := statusOf(err)
 	head := w.Header()
 	head.Del("ETag")
-	// Log producer errors too, because the JavaScript client's producer discards errors by default.
+	// Log the rejection of Producer-Id too, because the JavaScript client's producer discards errors by default.
 	if status >= http.StatusInternalServerError || r.Header.Get("Producer-Id") != "" {
 		h.logFailure(r, err)
-	}
-	if extra, ok := errors.AsType[*headerError](err); ok {
-		for name, value := range extra.headers {
-			head.Set(name, strconv.FormatUint(value, 10))
-		}
 	}
 	if status == http.StatusServiceUnavailable && fromEventSource(r) {
 		// An EventSource never reconnects after a status other than 200.

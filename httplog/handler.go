@@ -56,7 +56,7 @@ type Options struct {
 	// A browser's EventSource cannot send an Authorization header, so accept a cookie with
 	// SameSite=Lax or Strict. Avoid tokens in URLs, which end up in access logs.
 	Authorize func(r *http.Request, stream evtlog.StreamName, access Access) error
-	// IdempotencyScope returns the namespace for the Idempotency-Key or Producer-Id of an
+	// IdempotencyScope returns the namespace for the Idempotency-Key of an
 	// authorized append, for example the user's name. If IdempotencyScope is nil, all requests use
 	// the namespace "", which appends from Go also use.
 	//
@@ -89,7 +89,7 @@ type Options struct {
 	// reconnects and resumes from its offset. Zero means 60 seconds.
 	EventStreamTimeout time.Duration
 	// Logger receives the causes of server-side failures, which are hidden from clients, and the
-	// rejected requests of idempotent producers. At most one line is logged per second. Nil means
+	// rejections of requests with Producer-Id. At most one line is logged per second. Nil means
 	// [slog.Default].
 	Logger *slog.Logger
 }
@@ -159,7 +159,6 @@ type Handler struct {
 	decoders                      decodeLimiter
 	jsonCache                     *jsonCache
 	buffers                       bufferPool
-	deferred                      deferredBatches
 	// lastLogSecond is the Unix time of the last log line.
 	lastLogSecond atomic.Int64
 	// draining is cancelled by Drain.
@@ -299,8 +298,7 @@ func (h *Handler) setCORSHeaders(w http.ResponseWriter, r *http.Request) {
 	}
 	head.Set("Access-Control-Allow-Origin", origin)
 	head.Set("Access-Control-Allow-Credentials", "true")
-	head.Set("Access-Control-Expose-Headers", "Stream-Next-Offset, Stream-Cursor, Stream-Up-To-Date, ETag, Retry-After, Idempotent-Replayed, "+
-		"Producer-Epoch, Producer-Seq, Producer-Expected-Seq, Producer-Received-Seq")
+	head.Set("Access-Control-Expose-Headers", "Stream-Next-Offset, Stream-Cursor, Stream-Up-To-Date, ETag, Retry-After, Idempotent-Replayed")
 	if r.Method == http.MethodOptions {
 		head.Set("Access-Control-Allow-Methods", allowedMethods)
 		// The origin is trusted, and Authorize or middleware may read any header.

@@ -104,14 +104,9 @@ func (h *Handler) sendPage(ctx context.Context, q *readRequest, out *httpio.Even
 // idle period is not delayed.
 func (h *Handler) linger(ctx context.Context) {
 	delay := min(time.Duration(len(h.liveReaders))*lingerPerReader, maxLinger)
-	sleep(ctx, delay) // the next read checks ctx
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
 	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+	case <-time.After(delay):
+	case <-ctx.Done(): // the next read checks ctx
 	}
 }
 

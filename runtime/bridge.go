@@ -6,7 +6,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/engine/bridge"
 )
 
@@ -18,8 +17,8 @@ func init() { //nolint:gochecknoinits // the only way to share these functions w
 	bridge.EntityLog = func(stream any) any {
 		return newEntityLog(stream.(*Stream))
 	}
-	bridge.ProducerLog = func(log any) producer.Log {
-		return producerLog{log.(Log)}
+	bridge.AppendPart = func(ctx context.Context, log any, precondition evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
+		return appendPart(ctx, log.(Log), precondition, records, rest)
 	}
 	bridge.ReadPageAndAhead = func(ctx context.Context, log any, after evtlog.ID) (any, error) {
 		return readPageAndAhead(ctx, log.(Log), after)

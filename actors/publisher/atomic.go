@@ -9,7 +9,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -127,8 +126,6 @@ func (c *atomicCall) handleReply(ctx context.Context) (done bool, err error) {
 		err = rejectedError(stream, fmt.Errorf("%w: %.100q belongs to record %s; retry with identical records, or use a new idempotency key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, c.reply.ID))
 	case redislog.Conflict:
 		err = &evtlog.ConflictError{Stream: stream, Key: a.Key, Expected: *a.IfLast, Last: c.reply.ID}
-	case redislog.OutOfSequence:
-		err = &producer.StateError{State: c.reply.Producer}
 	case redislog.Partial:
 		err = &evtlog.UncertainError{Stream: stream, ID: a.Records[len(a.Records)-1].ID, Err: errPartial}
 	case redislog.Recovering:
@@ -282,10 +279,6 @@ func (w *writer) requeueFenced(r *record) {
 func addIdempotencyTag(a *redislog.AtomicRequest) (size int) {
 	all := append(slices.Clip(a.Records), a.Rest...) // copies only if Rest is not empty
 	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, all)
-	if a.Part != nil {
-		a.Tag.Producer = wire.ProducerHash(a.Key, a.Part.Producer)
-		a.Tag.Next = a.Part.Next().String()
-	}
 	field := a.Tag.Field()
 	last := &a.Records[len(a.Records)-1]
 	last.Fields = append(last.Fields, field)

@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/codec/producer"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -142,20 +140,4 @@ func TestIfLastCountsUnarchivedRecords(t *testing.T) {
 	if err := wait.Receive(t, "the result", result); !errors.Is(err, evtlog.ErrConflict) {
 		t.Errorf("the append returned %v, want a conflict", err)
 	}
-}
-
-// An HTTP producer treats its stored state as confirmation of all its earlier batches, so the state
-// must not include an unarchived batch.
-func TestProducerStateWaitsForTheArchive(t *testing.T) {
-	t.Parallel()
-	b := openBank(t)
-	log := bridge.ProducerLog(b.Stream)
-	id := b.stallAndGiveUp(func(ctx context.Context) error {
-		_, _, err := log.Append(ctx, producer.Part{Producer: "till", Last: true}, [][]evtlog.Field{{payment}}, nil)
-		return err
-	})
-	b.expectWait(id, func(ctx context.Context) error {
-		_, err := log.State(ctx, "till")
-		return err
-	})
 }

@@ -36,7 +36,7 @@ const (
 	Diverge Step = iota + 1
 	// Undo reverts the atomic appends above the published watermark. Plain appends stay.
 	Undo
-	// RestoreKeys restores idempotency keys and producers from the records between the two watermarks.
+	// RestoreKeys restores idempotency keys from the records between the two watermarks.
 	RestoreKeys
 	// RestoreGroups moves consumer groups to their stored positions: all groups after Diverge, and
 	// otherwise only if Redis has lost a stored position.

@@ -47,14 +47,7 @@ type IdempotencyTag struct {
 	// Hash is a hash of the idempotency key. Digest also covers the records, to detect reuse of the
 	// key with different content.
 	Hash, Digest string
-	// Producer and Next are set only for an idempotent producer (see package producer). Producer is
-	// the [ProducerHash], and Next is the producer's position after the append.
-	Producer, Next string
 }
-
-// ProducerHash returns a fixed-length hash of a producer's name. key is the record key to which the
-// name is scoped, or "" for the whole stream.
-func ProducerHash(key, name string) string { return shortSum([]byte(key+"\x00"+name), hashLen) }
 
 // NewIdempotencyTag returns the tag for an append of records. key is the record key to which
 // idempotencyKey is scoped, or "" for the whole stream.
@@ -87,11 +80,7 @@ func shortSum(text []byte, n int) string {
 
 // Field encodes the tag as a reserved record field.
 func (tag IdempotencyTag) Field() evtlog.Field {
-	value := tag.Hash + "." + tag.Digest
-	if tag.Producer != "" {
-		value += " " + tag.Producer + "." + tag.Next
-	}
-	return evtlog.F(idempotencyTagField, value)
+	return evtlog.F(idempotencyTagField, tag.Hash+"."+tag.Digest)
 }
 
 // ParseIdempotencyTag returns the tag in the last field of r. ok is false if r has no valid tag.
@@ -99,8 +88,6 @@ func ParseIdempotencyTag(r evtlog.Record) (tag IdempotencyTag, ok bool) {
 	if len(r.Fields) == 0 || r.Fields[len(r.Fields)-1].Name != idempotencyTagField {
 		return IdempotencyTag{}, false
 	}
-	hashes, producer, _ := strings.Cut(r.Fields[len(r.Fields)-1].Value, " ")
-	tag.Hash, tag.Digest, _ = strings.Cut(hashes, ".")
-	tag.Producer, tag.Next, _ = strings.Cut(producer, ".")
+	tag.Hash, tag.Digest, _ = strings.Cut(r.Fields[len(r.Fields)-1].Value, ".")
 	return tag, len(tag.Hash) == hashLen && len(tag.Digest) == digestLen
 }

@@ -35,9 +35,8 @@ func TestIdempotencyTagMatchesDocumentedFormat(t *testing.T) {
 	}
 }
 
-func TestProducerTagFitsInLargestRecord(t *testing.T) {
+func TestIdempotencyTagFitsInLargestRecord(t *testing.T) {
 	tag := NewIdempotencyTag("", "1", nil)
-	tag.Producer, tag.Next = ProducerHash("", "p"), "9007199254740991.9007199254740991.200000"
 	fields := []evtlog.Field{{Value: string(make([]byte, evtlog.MaxRecordBytes))}, tag.Field()}
 	if err := evtlog.CheckSize(fields); err != nil || evtlog.Size(fields[1:]) > MaxIdempotencyTagBytes {
 		t.Errorf("the field has %d bytes: %v", evtlog.Size(fields[1:]), err)

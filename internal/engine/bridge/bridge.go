@@ -10,7 +10,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 )
 
 var (
@@ -21,8 +20,9 @@ var (
 	// EntityLog returns the entitylog.Log of a *runtime.Stream.
 	EntityLog func(stream any) any
 
-	// ProducerLog adapts a runtime.Log for the idempotent producers and multi-part batches of the HTTP API.
-	ProducerLog func(log any) producer.Log
+	// AppendPart is AppendAtomic of a runtime.Log, for one part of a large HTTP batch. rest contains the batch's
+	// later records. They are not written, but a retry with the same idempotency key must supply the same records.
+	AppendPart func(ctx context.Context, log any, precondition evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error)
 
 	// ReadPageAndAhead is runtime.ReadPage, but also reads the next page in the background. A page that is not
 	// up to date may be as old as staleness.ReadAheadAge. It takes a runtime.Log and returns a runtime.Page.

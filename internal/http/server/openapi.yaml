@@ -145,12 +145,6 @@ paths:
           in: header
           description: A unique value that makes the request safe to retry. For five minutes by default, a retry with the same value and records appends nothing and returns the original ID.
           schema: {type: string, minLength: 1}
-        - name: Producer-Id
-          in: header
-          description: The name of an idempotent producer. Epochs and sequence numbers are tracked separately for each `key` parameter. Requires `Producer-Epoch` and `Producer-Seq`, and cannot be combined with `Idempotency-Key` or `if-last`.
-          schema: {type: string, minLength: 1, maxLength: 256}
-        - {name: Producer-Epoch, in: header, description: The producer's epoch. Starting a higher epoch fences all lower epochs., schema: {type: integer, minimum: 0}}
-        - {name: Producer-Seq, in: header, description: "The sequence number of the batch within its epoch, starting at 0.", schema: {type: integer, minimum: 0}}
         - {name: Content-Encoding, in: header, schema: {type: string, enum: [gzip, identity]}}
       requestBody:
         required: true
@@ -165,12 +159,6 @@ paths:
           application/x-ndjson:
             schema: {type: string}
       responses:
-        "200":
-          description: A new batch from an idempotent producer was appended. A duplicate batch receives 204.
-          headers:
-            Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
-            Producer-Epoch: {schema: {type: integer}}
-            Producer-Seq: {description: The highest acknowledged sequence number., schema: {type: integer}}
         "204":
           description: The records were appended. `Stream-Next-Offset` is the ID of the last record.
           headers:
@@ -184,7 +172,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "405": {description: The stream is read-only., content: {text/plain: {schema: {type: string}}}}
         "408": {description: The server timed out reading the body. Nothing was appended., content: {text/plain: {schema: {type: string}}}}
-        "409": {description: "Nothing was appended. Either the producer skipped the batch named in `Producer-Expected-Seq`, the original append with this `Idempotency-Key` was lost or erased, or another writer appended a higher ID to a `strict` stream.", content: {text/plain: {schema: {type: string}}}}
+        "409": {description: "Nothing was appended. Either the original append with this `Idempotency-Key` was lost or erased, or another writer appended a higher ID to a `strict` stream.", content: {text/plain: {schema: {type: string}}}}
         "412":
           description: Nothing was appended, because the `if-last` precondition failed. `Stream-Next-Offset` is the actual last ID.
           headers:
@@ -192,11 +180,11 @@ paths:
           content: {text/plain: {schema: {type: string}}}
         "413": {description: "The body, the batch or an event is too large.", content: {text/plain: {schema: {type: string}}}}
         "415": {description: The content type or encoding is not supported. Only a CloudEvent may have any content type., content: {text/plain: {schema: {type: string}}}}
-        "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for different records, or a producer retried a batch that was lost or erased.", content: {text/plain: {schema: {type: string}}}}
+        "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for different records.", content: {text/plain: {schema: {type: string}}}}
         "424": {description: "Only the first events of a large batch were appended. The response body reports how many.", content: {text/plain: {schema: {type: string}}}}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504":
-          description: The records may have been appended. Retry only if the request has an `Idempotency-Key` or producer headers.
+          description: The records may have been appended. Retry only if the request has an `Idempotency-Key`.
           content: {text/plain: {schema: {type: string}}}
   /backup.tar:
     get:
@@ -255,7 +243,7 @@ components:
   responses:
     BadRequest: {description: "A parameter, a header or the body is invalid.", content: {text/plain: {schema: {type: string}}}}
     Unauthorized: {description: The token is missing or unknown., content: {text/plain: {schema: {type: string}}}}
-    Forbidden: {description: "The token or origin is not allowed, `max_streams` was reached, or a producer must continue with an epoch above `Producer-Epoch`.", content: {text/plain: {schema: {type: string}}}}
+    Forbidden: {description: "The token or origin is not allowed, or `max_streams` was reached.", content: {text/plain: {schema: {type: string}}}}
     NotFound: {description: The stream was not found on this server., content: {text/plain: {schema: {type: string}}}}
     Unavailable:
       description: The server is temporarily unavailable, and the request had no effect. Retry later.

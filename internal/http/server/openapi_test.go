@@ -40,7 +40,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 		t.Fatal(err)
 	}
 	const stranger, limited = "Authorization: none", "Authorization: Bearer " + reader
-	seen := map[string]bool{"GET 204": true, "POST 408": true, "POST 424": true, "POST 504": true} // each needs a timeout or a fault; httplog tests them
+	seen := map[string]bool{"GET 204": true, "POST 408": true, "POST 409": true, "POST 424": true, "POST 504": true} // each needs a timeout or a fault; httplog tests them
 	check := func(all ...exchange) {
 		for _, e := range all {
 			if err := e.check(t.Context(), doc, s.URL()); err != nil {
@@ -60,8 +60,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 		{403, "POST /a/b", "1", limited},
 		{404, "POST /other", "1", ""},
 		{405, "POST /theirs", "1", ""},
-		{200, "POST /a/b", "1", "Producer-Id: p\nProducer-Epoch: 0\nProducer-Seq: 0"},
-		{409, "POST /a/b", "1", "Producer-Id: p\nProducer-Epoch: 0\nProducer-Seq: 2"},
+		{400, "POST /a/b", "1", "Producer-Id: p"},
 		{415, "POST /a/b", "1", "Content-Type: text/plain"},
 		{201, "PUT /new/stream", "[]", ""},
 		{200, "PUT /a/b", "[]", ""},

@@ -58,21 +58,18 @@ func TestAPutTellsAWriteOnlyTokenNothing(t *testing.T) {
 func TestAWriteOnlyTokenIsDeduplicatedOnlyAgainstItself(t *testing.T) {
 	t.Parallel()
 	s := startWithSenders(t)
-	for path, headers := range map[string][]string{
-		"/hooks/idempotent?key=ada": {"Idempotency-Key", "order-1"},
-		"/hooks/producer?key=ada":   {"Producer-Id", "shop", "Producer-Epoch", "0", "Producer-Seq", "0"},
-	} {
-		for _, token := range []string{writer, sender, otherSender} {
-			for _, want := range []string{"", "true"} {
-				res := askPublic(t, s, token, "POST", path, "1", headers...)
-				if got := res.Header().Get("Idempotent-Replayed"); res.Code >= 300 || got != want {
-					t.Errorf("%s with %s: %d, and Idempotent-Replayed is %q; want %q", path, token, res.Code, got, want)
-				}
+	const path = "/hooks/idempotent?key=ada"
+	headers := []string{"Idempotency-Key", "order-1"}
+	for _, token := range []string{writer, sender, otherSender} {
+		for _, want := range []string{"", "true"} {
+			res := askPublic(t, s, token, "POST", path, "1", headers...)
+			if got := res.Header().Get("Idempotent-Replayed"); res.Code >= 300 || got != want {
+				t.Errorf("%s with %s: %d, and Idempotent-Replayed is %q; want %q", path, token, res.Code, got, want)
 			}
-			res := askPublic(t, s, token, "POST", path, "2", headers...)
-			if res.Code < 400 || !strings.Contains(res.Body.String(), `"`+headers[1]+`"`) {
-				t.Errorf("%s with %s and another event: %d %s", path, token, res.Code, res.Body)
-			}
+		}
+		res := askPublic(t, s, token, "POST", path, "2", headers...)
+		if res.Code < 400 || !strings.Contains(res.Body.String(), `"`+headers[1]+`"`) {
+			t.Errorf("%s with %s and another event: %d %s", path, token, res.Code, res.Body)
 		}
 	}
 }

@@ -12,11 +12,9 @@ type blockedRead struct {
 	keys []string
 	// retry returns the reply, or nil to keep waiting.
 	retry func() any
-	// timeout limits the wait, and zero means no limit. timedOut is the reply to send when it
-	// expires.
-	timeout  time.Duration
-	timedOut any
-	timer    *time.Timer
+	// timeout limits the wait, and zero means no limit.
+	timeout time.Duration
+	timer   *time.Timer
 }
 
 // blockedReads lists the clients that are waiting for each key, in order of arrival.
@@ -41,7 +39,7 @@ func (c *client) timeOut(read *blockedRead) {
 		return
 	}
 	c.unblock()
-	c.out.add(read.timedOut)
+	c.out.add(nullList{})
 	c.resume()
 }
 

@@ -80,8 +80,8 @@ func (cmd command) call(c *client, a *arguments) any {
 // callWithoutBlocking is call for scripts and transactions.
 func (cmd command) callWithoutBlocking(c *client, a *arguments) any {
 	reply := cmd.call(c, a)
-	if read, ok := reply.(*blockedRead); ok {
-		return read.timedOut
+	if _, ok := reply.(*blockedRead); ok {
+		return nullList{}
 	}
 	return reply
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
@@ -221,12 +220,6 @@ func (w *workload) newAtomic() *redislog.AtomicRequest {
 	a.IdempotencyKey = strconv.Itoa(w.IntN(6))
 	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, a.Records)
 	a.Window = time.Hour
-	if w.oneIn(2) {
-		a.Tag.Producer = wire.ProducerHash("", "p")
-		state, _ := w.log.Producer(w.ctx, a.Tag.Producer)
-		a.Part = &producer.Part{Last: w.oneIn(2), Expected: pick(w.Rand, state.Next, state.Next, nil)}
-		a.Tag.Next = a.Part.Next().String()
-	}
 	last.Fields = append(last.Fields, a.Tag.Field())
 	return a
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
@@ -50,9 +49,6 @@ const (
 	Partial Outcome = "PARTIAL"
 	// Conflict means that IfLast did not match. The actual last ID is [AtomicReply.ID].
 	Conflict Outcome = "CONFLICT"
-	// OutOfSequence means that an idempotent producer is not at the expected position. Its actual
-	// state is [AtomicReply.Producer].
-	OutOfSequence Outcome = "PRODUCER"
 	// Verify means that the last record may be only in the archive. Read it, and send the append
 	// again with a [Verification].
 	Verify Outcome = "VERIFY"
@@ -76,8 +72,6 @@ type AtomicRequest struct {
 	Window time.Duration
 	// Tag is set if the append has an idempotency key.
 	Tag wire.IdempotencyTag
-	// Part is set if the records come from an idempotent producer, and implies an idempotency key.
-	Part *producer.Part
 	// AnyRecords reports a reused idempotency key as Duplicate even if the records differ.
 	AnyRecords bool
 	// Rest contains the later records of a request that is appended in parts. The digest in Tag
@@ -95,8 +89,6 @@ type AtomicReply struct {
 	// ID is the last record of the original append after Duplicate and Mismatch, and the actual last
 	// record after Conflict.
 	ID evtid.ID
-	// Producer is set after OutOfSequence.
-	Producer producer.State
 	// Verification is set after Verify. The caller must fill in its field Last.
 	Verification Verification
 }
@@ -173,18 +165,12 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 	if a.IfLast != nil {
 		c.args.add("IF", a.Key, w.condition(a, v))
 	}
-	if a.Part != nil {
-		c.args.add("STEP", a.producerStep())
-	}
 	if a.IdempotencyKey == "" {
 		c.args.add("")
 	} else {
 		c.window = a.Window
 		c.keys.add(IdempotencyKey(stream, a.Tag.Hash))
 		c.addFirstAppend(a)
-	}
-	if a.Part != nil {
-		c.keys.add(ProducerKey(stream, a.Tag.Producer))
 	}
 	c.args.add(strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
@@ -272,8 +258,6 @@ func (w *Writer) ReceiveAtomic(a *AtomicRequest) (AtomicReply, error) {
 		}
 	case Verify:
 		reply.Verification = Verification{through: detail, epoch: reply.Epoch, writer: w}
-	case OutOfSequence:
-		reply.Producer, err = parseProducer(detail)
 	case Conflict:
 		reply.ID, err = idAtOrBelow(detail)
 	default:

@@ -3,12 +3,12 @@ package redislog
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
@@ -121,19 +121,14 @@ func TestVerificationEndsWithItsEpoch(t *testing.T) {
 	wantOutcomes(t, w, a, current, Written)
 }
 
-func TestUndoRevertsRecordsIdempotencyKeysAndProducers(t *testing.T) {
+func TestUndoRevertsRecordsAndIdempotencyKeys(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	state, w := readyState(t, l), writerOf(t, l)
-	batch := func(seq uint64, first, last evtid.ID) *AtomicRequest {
-		part := producer.Part{Producer: "p", At: producer.Position{Seq: seq}, Last: true}
-		if seq > 0 {
-			part.Expected = &part.At
-		}
-		a := &AtomicRequest{Part: &part, Window: time.Hour, Records: []evtlog.Record{{ID: first}, {ID: last}}}
-		a.IdempotencyKey = part.IdempotencyKey()
+	batch := func(n int, first, last evtid.ID) *AtomicRequest {
+		a := &AtomicRequest{Window: time.Hour, Records: []evtlog.Record{{ID: first}, {ID: last}}}
+		a.IdempotencyKey = strconv.Itoa(n)
 		a.Tag = wire.NewIdempotencyTag("", a.IdempotencyKey, nil)
-		a.Tag.Producer, a.Tag.Next = "p", part.Next().String()
 		return a
 	}
 	wantOutcomes(t, w, batch(0, at(1), at(2)), Verification{}, Behind, Written)

@@ -53,8 +53,5 @@ func SnapshotKeyPrefix(s keyspace.StreamName) string { return s.Prefix() + "snap
 // IdempotencyKey returns the key of the string that describes the first append with an idempotency key, given its hash.
 func IdempotencyKey(s keyspace.StreamName, hash string) string { return s.Prefix() + "once:" + hash }
 
-// ProducerKey returns the key of the string that holds an idempotent producer's state, given its hash.
-func ProducerKey(s keyspace.StreamName, hash string) string { return s.Prefix() + "producer:" + hash }
-
 // FenceKey returns the key of the string that makes the atomic appends of a lost connection fail.
 func FenceKey(s keyspace.StreamName, token string) string { return s.Prefix() + "void:" + token }

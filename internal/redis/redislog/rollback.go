@@ -50,7 +50,7 @@ type Undone struct {
 	Records int
 }
 
-// Undo reverts the idempotency keys and producer states of the atomic appends above the published
+// Undo reverts the idempotency keys of the atomic appends above the published
 // watermark, deletes their records above the archive's watermark w, and drops the key index. The
 // result is valid even after an error.
 func (l *Log) Undo(ctx context.Context, in State, w evtid.ID) (undone Undone, err error) {
@@ -90,7 +90,7 @@ func (u *Undone) add(call any) error {
 // keysPerRestore is how many keys one script sets, so that it takes about two milliseconds.
 const keysPerRestore = 500
 
-// RestoreKeys restores the idempotency keys and producer states that archived records carry. The
+// RestoreKeys restores the idempotency keys that archived records carry. The
 // records must be in ID order. remaining returns the rest of a record's idempotency window.
 func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], remaining func(evtid.ID) time.Duration) error {
 	keys := []string{l.stream.Key()}
@@ -110,10 +110,6 @@ func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlo
 		}
 		keys = append(keys, IdempotencyKey(l.stream, tag.Hash))
 		args = append(args, r.ID.Entry()+" "+tag.Digest, millis(remaining(r.ID)))
-		if tag.Producer != "" {
-			keys = append(keys, ProducerKey(l.stream, tag.Producer))
-			args = append(args, paddedEntryID(r.ID)+" "+tag.Next, millis(producerTTL))
-		}
 		if len(keys) <= keysPerRestore {
 			continue
 		}

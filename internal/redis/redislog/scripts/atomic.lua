@@ -2,11 +2,10 @@
 -- entry ID that is padded to 21 characters.
 --
 -- KEYS: live stream, key index, last IDs, trim mark, undo, this connection's fence; then the Redis
--- key of each idempotency key, followed by that of its producer if it has one.
+-- key of each idempotency key.
 -- ARGV: the position of the newest ID when the connection was opened, and the epoch that the caller
 -- expects. Then, for each append:
 --   - with IfLast: 'IF', the record key ('' for the whole stream), and the condition
---   - with a producer: 'STEP' and "<expected position> <next position> <TTL in ms>"
 --   - the value to store under the idempotency key, or '', and the number of records
 --   - for each record: its key, its position, the number of XADD arguments, and those arguments
 --
@@ -17,7 +16,7 @@
 -- after a VERIFY reply, two more positions follow: how far it has searched, and the key's last record.
 --
 -- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID',
--- 'BEHIND', 'RECOVERING', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
+-- 'BEHIND', 'RECOVERING', 'PARTIAL', or an error text, which proves that nothing was written.
 -- If the caller expects another epoch, nothing is written, and the reply is only 'EPOCH epoch'.
 if has_epoch and epoch ~= ARGV[2] then return {'EPOCH ' .. epoch} end
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
@@ -100,31 +99,14 @@ local function remember(once, value)
   return pcall_redis('SET', once, value, 'PX', window).err
 end
 
--- producer_state is the state that check_producer has last found.
-local producer_state
-
--- check_producer returns nil if a producer is at the position that its step expects, and otherwise the reply.
-local function check_producer(producer, step)
-  producer_state = call('GET', producer) or ''
-  if producer_state:sub(23) ~= step:match('^%S*') then return 'PRODUCER ' .. producer_state end
-end
-
--- move_producer stores the position of a producer after the record ID. It returns nil or the error.
-local function move_producer(producer, step, id)
-  local next_position, life = step:match(' (%S+) (%S+)')
-  return pcall_redis('SET', producer, position(id) .. ' ' .. next_position, 'PX', life).err
-end
-
 -- Record n of the current append starts at ARGV[starts[n]]. written counts its records that were
 -- added, and ids contains their IDs. The tables are reused, because creating tables is slow.
 local starts, ids, written = {}, {}, 0
 
 -- append checks an append's preconditions and writes its records. It returns nil on success, and
 -- otherwise the reply.
-local function append(records, once, known, value, key, condition, producer, step)
-  local reply = once and check_once(once, known)
-    or producer and check_producer(producer, step)
-    or condition and check(key, condition)
+local function append(records, once, known, value, key, condition)
+  local reply = once and check_once(once, known) or condition and check(key, condition)
   if reply then return reply end
   for n = 1, records do
     local id = pcall_redis('XADD', live, unpack(ARGV, starts[n] + 3, starts[n + 1] - 1))
@@ -137,7 +119,6 @@ local function append(records, once, known, value, key, condition, producer, ste
     if failure then return failure end
     by_once[once] = value
   end
-  if producer then return move_producer(producer, step, ids[records]) end
 end
 
 -- roll_back removes the records of a failed append, which no reader has seen yet. failure is a reply or an error.
@@ -165,49 +146,38 @@ local function note_keys()
 end
 
 -- note_undo remembers how to undo the append that was just written.
-local function note_undo(once, producer)
+local function note_undo(once)
   local size = #undo
   if not newest then undo[2] = ids[1] end
   if not once then return end
   undo[size + 1] = once
   undo[size + 2] = ''
-  if not producer then return end
-  undo[size + 3] = producer
-  undo[size + 4] = producer_state
 end
 
 -- The script must not fail after its first write, because the caller would not learn which appends
 -- succeeded.
 local replies, i, last_key, last_word = {}, 3, 6, #ARGV - 1
 while i < last_word do
-  local key, condition, step = nil, nil, nil
+  local key, condition = nil, nil
   if ARGV[i] == 'IF' then
     key, condition = ARGV[i + 1], ARGV[i + 2]
     i = i + 3
   end
-  if ARGV[i] == 'STEP' then
-    step = ARGV[i + 1]
-    i = i + 2
-  end
   local value, records = ARGV[i], ARGV[i + 1] + 0
   starts[1] = i + 2
   for n = 1, records do starts[n + 1] = starts[n] + 3 + ARGV[starts[n] + 2] end
-  local once, known, producer = nil, nil, nil
+  local once, known = nil, nil
   if value ~= '' then
     last_key = last_key + 1
     once, known = KEYS[last_key], marks[last_key - 5]
   end
-  if step then
-    last_key = last_key + 1
-    producer = KEYS[last_key]
-  end
   written = 0
-  local _, failure = pcall(append, records, once, known, value, key, condition, producer, step)
+  local _, failure = pcall(append, records, once, known, value, key, condition)
   if failure then
     replies[#replies + 1] = roll_back(failure)
   else
     replies[#replies + 1] = 'WRITTEN'
-    if undo and (once or not newest) then note_undo(once, producer) end
+    if undo and (once or not newest) then note_undo(once) end
     newest = ids[records]
     if complete then note_keys() end
   end

@@ -1,4 +1,4 @@
--- Restores idempotency keys and the states of idempotent producers from the archive. Each value
+-- Restores idempotency keys from the archive. Each value
 -- begins with the entry ID of its record, and does not replace the value of a newer record.
 --
 -- KEYS: live stream, and then the keys to set

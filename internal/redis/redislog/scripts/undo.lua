@@ -2,8 +2,8 @@
 --
 -- Each call of atomic.lua has one entry in the undo stream, under the last ID that the call wrote.
 -- The first field contains the call's first ID, and the second its idempotency window in ms. Each further
--- field is named after a Redis key that the call set, and contains the key's previous value or ''. All
--- such values begin with the entry ID of the record that set them.
+-- field is named after the Redis key of an idempotency key that the call set, and is empty. The value
+-- of such a Redis key begins with the entry ID of the record that set it.
 --
 -- KEYS: live stream, undo, key index, last IDs
 -- ARGV: the entry IDs of the published watermark and of the archive's watermark
@@ -15,14 +15,12 @@ local groups, reply = groups_of(live), {1}
 -- budget limits the work, so that the script takes a few milliseconds.
 local budget = 500
 
--- revert_key restores the previous value of a Redis key, unless a record at or below the published
--- watermark set the current value. That can happen because one call of atomic.lua writes several
+-- revert_key deletes an idempotency key, unless a record at or below the published
+-- watermark set it. That can happen because one call of atomic.lua writes several
 -- appends, and the watermark can lie between them.
-local function revert_key(key, previous)
-  local ms, seq = (redis.call('GET', key) or '0-0'):match('^(%d+)%-0*(%d+)')
-  if not less(published, ms .. '-' .. seq) then return end
-  if previous == '' then return redis.call('DEL', key) end
-  redis.call('SET', key, previous, 'KEEPTTL')
+local function revert_key(key)
+  local ms, seq = (redis.call('GET', key) or '0-0'):match('^(%d+)%-(%d+)')
+  if less(published, ms .. '-' .. seq) then redis.call('DEL', key) end
 end
 
 local function delete_records(first, last)
@@ -46,7 +44,7 @@ while budget > 0 do
     break
   end
   local last, fields = entry[1], entry[2]
-  for i = #fields - 1, 5, -2 do revert_key(fields[i], fields[i + 1]) end
+  for i = 5, #fields, 2 do revert_key(fields[i]) end
   start_windows(fields) -- the remaining keys belong to archived records
   if less(archived, last) then delete_records(fields[2], last) end
   redis.call('XDEL', undo, last)
