@@ -148,3 +148,11 @@ func TestOverloadedAppendReturnsRetryAfter(t *testing.T) {
 	h.writeError(w, r, err)
 	reply{w.Code, w.Header(), w.Body.String()}.wantHeader(t, "overload", 503, "Retry-After", "1")
 }
+
+func TestRetryOfALostRecordIsAConflict(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	s.do("POST", "/cm/feed", "1", "Idempotency-Key", "a").want(t, "the first request", 204, "")
+	s.redis.Do("DEL", s.log.Name().Key())
+	s.do("POST", "/cm/feed", "1", "Idempotency-Key", "a").want(t, "the retry", 409, "has been lost or erased")
+}

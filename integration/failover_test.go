@@ -31,7 +31,7 @@ type failover struct {
 	lost    []notice.Lost
 }
 
-func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
+func newFailover(t *testing.T) *failover {
 	t.Helper()
 	f := &failover{t: t, primary: redistest.Start(t), replica: redistest.Start(t), handled: map[evtid.ID]int{}}
 	host, port, _ := strings.Cut(f.primary.Addr, ":")
@@ -43,9 +43,8 @@ func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 	f.primary.Do("SET", "probe", "1")
 	wait.For(t, "the replica follows", func() bool { return f.replica.Do("EXISTS", "probe") == ":1" })
 	f.proxy = faultproxy.Start(t, f.primary.Addr)
-	s.Name = streamName
 	rt := start(t, fixture.Process{
-		Redis: runtime.Redis{URL: f.proxy.URL()}, Node: 1, Streams: []runtime.StreamConfig{s},
+		Redis: runtime.Redis{URL: f.proxy.URL()}, Node: 1, Streams: []runtime.StreamConfig{{Name: streamName}},
 		Consumers: []fixture.Consumer{{
 			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
@@ -107,7 +106,7 @@ func (f *failover) handledAll(ids []evtid.ID) bool {
 // group.
 func TestRecordsLostInFailoverAreReported(t *testing.T) {
 	t.Parallel()
-	f := newFailover(t, runtime.StreamConfig{})
+	f := newFailover(t)
 	kept := f.append(50)
 	f.waitForReplica(kept[49])
 	f.stopReplication()
