@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/archivewait"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
@@ -118,10 +119,10 @@ func (s *Stream) awaitNewestVisible(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case isVisible(newest[0].ID, state):
+		case archivewait.IsVisible(newest[0].ID, state):
 			return nil
 		case s.archive != nil:
-			return s.awaitVisible(ctx, newest[0].ID)
+			return s.waiters.AwaitVisible(ctx, newest[0].ID)
 		}
 		if err := supervise.Wait(ctx, drainPoll); err != nil {
 			return err
@@ -181,7 +182,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	spec.Name = s.prefix + "group/" + c.group.name + "/" + name
 	nodes, err := s.node.Start(ctx, spec)
 	if err != nil {
-		return errors.Join(err, abort(ctx, nodes...))
+		return errors.Join(err, supervise.Abort(ctx, nodes...))
 	}
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()

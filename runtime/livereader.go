@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -121,8 +120,8 @@ func (r *liveReader) wait() {
 
 // run serves the followers until none is left, and connects again after a failure.
 func (r *liveReader) run() {
-	var pause time.Duration
-	for attempt := -1; ; {
+	var reconnect supervise.Reconnector
+	for {
 		began := time.Now()
 		err := r.serve()
 		if err == nil {
@@ -132,9 +131,7 @@ func (r *liveReader) run() {
 			continue
 		}
 		r.fail(err)
-		attempt = nextAttempt(attempt, pause, time.Since(began))
-		pause = reconnect.Delay(attempt, rand.Float64())
-		_ = supervise.Wait(r.ctx, pause)
+		_ = reconnect.Wait(r.ctx, time.Since(began))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/archivewait"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -126,7 +127,7 @@ func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before
 	if err := g.stream.checkGroupsSince(ctx, before); err != nil {
 		return nil, err
 	}
-	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !isVisible(p.ID, state) }))
+	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !archivewait.IsVisible(p.ID, state) }))
 }
 
 func pendingOfRedrives(items []redislog.Redrive) (page []PendingRecord) {
@@ -273,7 +274,7 @@ func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter, before redisl
 	if s.cfg.Durability != Commit {
 		return nil
 	}
-	if err := s.Dead().awaitArchive(ctx, l.ID)[0]; err != nil {
+	if err := s.Dead().waiters.Await(ctx, l.ID)[0]; err != nil {
 		return fmt.Errorf("Redis accepted the dead letter, but the archive has not confirmed it: %w", err)
 	}
 	return nil
@@ -303,7 +304,7 @@ func (g *Group) findVisible(ctx context.Context, id evtlog.ID) (p PendingRecord,
 	if err != nil {
 		return p, before, err
 	}
-	if err := g.stream.awaitVisible(ctx, id); err != nil {
+	if err := g.stream.waiters.AwaitVisible(ctx, id); err != nil {
 		return p, before, g.deadLetterError(id, err)
 	}
 	return p, before, g.stream.checkGroupsSince(ctx, before)

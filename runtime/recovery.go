@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -113,7 +112,7 @@ func (s *Stream) prepareAppend(ctx context.Context, what string) error {
 		if !errors.Is(err, evtlog.ErrUnavailable) {
 			return &evtlog.RejectedError{Stream: s.name, Err: err}
 		}
-		if ended := supervise.Wait(ctx, reconnect.Delay(attempt, rand.Float64())); ended != nil {
+		if ended := supervise.Wait(ctx, supervise.ReconnectDelay(attempt)); ended != nil {
 			return &evtlog.RejectedError{Stream: s.name, Err: fmt.Errorf("%w: %w", ended, err)}
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"math/rand/v2"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -30,7 +29,7 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[evtlo
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := mergeCancel(ctx, rt.ended)
+	ctx, cancel := supervise.MergeCancel(ctx, rt.ended)
 	first := sub
 	keepFirst := context.AfterFunc(ctx, func() { _ = first.Close() })
 	return func(yield func(evtlog.Announcement, error) bool) {
@@ -41,8 +40,8 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[evtlo
 			}
 		}()
 		keepFirst() // the loop closes it from now on
-		var pause time.Duration
-		for attempt := -1; ctx.Err() == nil; {
+		var reconnect supervise.Reconnector
+		for ctx.Err() == nil {
 			began := time.Now()
 			if sub != nil {
 				more := receive(ctx, sub, yield)
@@ -51,9 +50,7 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[evtlo
 					return
 				}
 			}
-			attempt = nextAttempt(attempt, pause, time.Since(began))
-			pause = reconnect.Delay(attempt, rand.Float64())
-			if supervise.Wait(ctx, pause) != nil {
+			if err := reconnect.Wait(ctx, time.Since(began)); err != nil {
 				return
 			}
 			sub, err = rt.client.Subscribe(ctx, queue)

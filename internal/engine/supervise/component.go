@@ -350,3 +350,11 @@ func (s *System) stopError(all []*Component, cause error) error {
 	}
 	return errors.Join(errs...)
 }
+
+// Abort stops components after a failed start, even if ctx has ended.
+func Abort(ctx context.Context, components ...*Component) (err error) {
+	for _, c := range components {
+		err = errors.Join(err, c.Stop(context.WithoutCancel(ctx)))
+	}
+	return err
+}

@@ -156,3 +156,10 @@ func Wait(ctx context.Context, d time.Duration) error {
 		return context.Cause(ctx)
 	}
 }
+
+// MergeCancel returns a child of ctx that is also cancelled when other ends.
+func MergeCancel(ctx, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	free := context.AfterFunc(other, cancel)
+	return ctx, func() { free(); cancel() }
+}

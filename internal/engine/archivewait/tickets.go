@@ -1,18 +1,8 @@
-// Package archivewait lets callers wait until specific records have been archived.
-//
-// Comparing an ID with the watermark (the newest archived ID) is not enough, because the watermark
-// can advance past a record that Redis lost before it was archived. If the archiver runs in this
-// process, it confirms the records that it has stored. All other records are read back from the
-// archive. A read decompresses a whole block, so callers that wait for nearby IDs share one reader.
-//
-// A record with the awaited ID is the awaited record only because its publisher has reserved that ID in
-// the archive (see package reservation).
 package archivewait
 
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -25,28 +15,12 @@ import (
 // The reader has to read all records in between.
 const maxDistance = time.Second
 
-// confirmationTimeout is how long a reader waits for [Waiters.Confirm] before it reads the archive. A
+// confirmationTimeout is how long a reader waits for [Waiters.OnStored] before it reads the archive. A
 // record can reach the archive without a confirmation, for example if another process takes over.
 const confirmationTimeout = 50 * time.Millisecond
 
-// Waiters tracks the callers that wait for records of one stream. Set the exported fields before
-// the first use. Waiters is safe for concurrent use, and runs goroutines only while callers are
-// waiting.
-type Waiters struct {
-	Archive archive.Archive
-	Stream  evtlog.StreamName
-	// Request asks the archiver to run immediately. It is called before each wait, and reports whether
-	// the archiver runs in this process.
-	Request func(context.Context) (isLocal bool)
-
-	mu      sync.Mutex
-	readers []*reader
-	// confirmedThrough is the newest ID that was passed to Confirm, or zero.
-	confirmedThrough evtid.ID
-}
-
-// Ticket represents the wait for one record.
-type Ticket struct {
+// ticket represents the wait for one record.
+type ticket struct {
 	ID evtid.ID
 
 	done      chan struct{}
@@ -55,17 +29,14 @@ type Ticket struct {
 	cancelled bool
 }
 
-// Done returns a channel that is closed once [Ticket.Err] is valid.
-func (t *Ticket) Done() <-chan struct{} { return t.done }
+// err returns nil if the archive stores the record, [evtlog.ErrNotArchived] if the archive has
+// advanced past the ID without the record, or the error from reading the archive. Call err only
+// after done is closed.
+func (t *ticket) err() error { return t.result }
 
-// Err returns nil if the archive stores the record, [evtlog.ErrNotArchived] if the archive has
-// advanced past the ID without the record, or the error from reading the archive. Call Err only
-// after Done is closed.
-func (t *Ticket) Err() error { return t.result }
-
-// OwnErr is like [Ticket.Err] for a record that evtlog has appended. Other Redis clients reserve no IDs,
+// ownErr is like err for a record that evtlog has appended. Other Redis clients reserve no IDs,
 // so one of their records can have the awaited ID. Such a record confirms nothing.
-func (t *Ticket) OwnErr() error {
+func (t *ticket) ownErr() error {
 	if t.unbranded {
 		return evtlog.ErrNotArchived
 	}
@@ -77,9 +48,9 @@ func (t *Ticket) OwnErr() error {
 type reader struct {
 	// position is the lowest ID that the current read can still return.
 	position evtid.ID
-	tickets  []*Ticket // ascending
+	tickets  []*ticket // ascending
 	stop     context.CancelFunc
-	// confirmations receives a signal after each call of Confirm.
+	// confirmations receives a signal after each call of OnStored.
 	confirmations chan struct{}
 }
 
@@ -87,14 +58,14 @@ func (r *reader) accepts(id evtid.ID) bool {
 	return !id.Less(r.position) && id.Time().Sub(r.position.Time()) <= maxDistance
 }
 
-// Add starts waiting for the record with the given ID. Call [Waiters.Cancel] if the result is no
+// addTicket starts waiting for the record with the given ID. Call cancelTickets if the result is no
 // longer needed.
-func (w *Waiters) Add(id evtid.ID) *Ticket {
-	t := &Ticket{ID: id, done: make(chan struct{})}
+func (w *Waiters) addTicket(id evtid.ID) *ticket {
+	t := &ticket{ID: id, done: make(chan struct{})}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r := w.readerFor(id)
-	at, _ := slices.BinarySearchFunc(r.tickets, id, func(other *Ticket, id evtid.ID) int { return other.ID.Compare(id) })
+	at, _ := slices.BinarySearchFunc(r.tickets, id, func(other *ticket, id evtid.ID) int { return other.ID.Compare(id) })
 	r.tickets = slices.Insert(r.tickets, at, t)
 	return t
 }
@@ -114,23 +85,23 @@ func (w *Waiters) readerFor(id evtid.ID) *reader {
 	return r
 }
 
-// Cancel stops waiting for the given tickets. The Done channel of an unfinished ticket is then
+// cancelTickets stops waiting for the given tickets. The done channel of an unfinished ticket is then
 // never closed.
-func (w *Waiters) Cancel(tickets ...*Ticket) {
+func (w *Waiters) cancelTickets(tickets ...*ticket) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, t := range tickets {
 		t.cancelled = true
 	}
 	for _, r := range slices.Clone(w.readers) {
-		r.tickets = slices.DeleteFunc(r.tickets, func(t *Ticket) bool { return t.cancelled })
+		r.tickets = slices.DeleteFunc(r.tickets, func(t *ticket) bool { return t.cancelled })
 		w.stopIfUnused(r)
 	}
 }
 
-// Confirm completes the tickets for records that this process has just stored in the archive. The
+// OnStored completes the tickets for records that this process has just stored in the archive. The
 // records must be in ascending order, and there must be at least one.
-func (w *Waiters) Confirm(records []evtlog.Record) {
+func (w *Waiters) OnStored(records []evtlog.Record) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.confirmedThrough = records[len(records)-1].ID
@@ -159,7 +130,7 @@ func (r *reader) confirm(records []evtlog.Record) {
 	}
 }
 
-// awaitConfirmation returns false if [Waiters.Confirm] is not called in time.
+// awaitConfirmation returns false if [Waiters.OnStored] is not called in time.
 func (r *reader) awaitConfirmation(ctx context.Context) bool {
 	select {
 	case <-r.confirmations:

@@ -45,9 +45,9 @@ func id(ms int) evtid.ID {
 	return id
 }
 
-func (w *fixture) add(ms ...int) (tickets []*Ticket) {
+func (w *fixture) add(ms ...int) (tickets []*ticket) {
 	for _, n := range ms {
-		tickets = append(tickets, w.Add(id(n)))
+		tickets = append(tickets, w.addTicket(id(n)))
 		synctest.Wait()
 	}
 	return tickets
@@ -68,13 +68,13 @@ func (w *fixture) archive(ms ...int) {
 
 var errWaiting = errors.New("still waiting")
 
-func (w *fixture) want(tickets []*Ticket, results ...error) {
+func (w *fixture) want(tickets []*ticket, results ...error) {
 	w.t.Helper()
 	for i, t := range tickets {
 		got := errWaiting
 		select {
-		case <-t.Done():
-			got = t.Err()
+		case <-t.done:
+			got = t.err()
 		default:
 		}
 		if !errors.Is(got, results[i]) {
@@ -114,14 +114,14 @@ func TestUnarchivedRecordDoesNotDelayOlderTickets(t *testing.T) {
 		tickets := w.add(9, 2)
 		w.archive(1, 2)
 		w.want(tickets, errWaiting, nil)
-		w.Cancel(tickets...)
+		w.cancelTickets(tickets...)
 	})
 }
 
 func TestCancelDoesNotAffectOtherTickets(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		tickets := w.add(1, 2)
-		w.Cancel(tickets[0])
+		w.cancelTickets(tickets[0])
 		w.archive(1, 2)
 		w.want(tickets, errWaiting, nil)
 	})
@@ -165,7 +165,7 @@ func (w *fixture) confirm(ms ...int) {
 	for _, n := range ms {
 		records = append(records, evtlog.Record{ID: id(n)})
 	}
-	w.Confirm(records)
+	w.OnStored(records)
 	synctest.Wait()
 }
 
@@ -197,7 +197,7 @@ func TestRecordThatAnotherProcessArchivesIsReadBack(t *testing.T) {
 		w.confirm(1)
 		tickets := w.add(2)
 		w.archive(2)
-		<-tickets[0].Done()
+		<-tickets[0].done
 		w.want(tickets, nil)
 	})
 }
