@@ -48,7 +48,7 @@ linters:
               desc: only archive/replica knows raft, so that programs without a cluster do not link it
         actors:
           list-mode: lax
-          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**", "!**/lifecycle/**", "!**/integration/recipes/**"]
+          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**", "!**/integration/recipes/**"]
           deny:
             - pkg: github.com/asynkron/protoactor-go
               desc: only the actors and their supervisor know the actor library

@@ -6,6 +6,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/actors/exclusive"
 	"github.com/evtlog/evtlog/internal/engine/archivewait"
 )
 
@@ -60,4 +61,22 @@ func (rt *Runtime) onArchiveRequest(name evtlog.StreamName) {
 		s.recovery.Request()
 		s.archiveSoon()
 	}
+}
+
+// mayShareArchive reports whether the stream has an archive that can also receive records from another
+// Redis, or from this Redis after a data loss. Neither can happen to the archive of a data directory
+// with the in-process Redis.
+func (s *Stream) mayShareArchive() bool {
+	isPrivate := s.rt.inProcess() && s.archive == s.rt.cfg.Archive
+	return s.archive != nil && !isPrivate
+}
+
+// sharedArchiveStreams returns the streams that the actor "redis/exclusive" checks.
+func (rt *Runtime) sharedArchiveStreams() (streams []exclusive.Stream) {
+	for _, s := range rt.Streams() {
+		if s.mayShareArchive() {
+			streams = append(streams, s.recovery)
+		}
+	}
+	return streams
 }

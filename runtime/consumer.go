@@ -164,7 +164,7 @@ func (s *Stream) serveLaggingGroups(ctx context.Context) error {
 	if s.archiver == nil {
 		return nil
 	}
-	return s.start(ctx, s.recovery.Spec(), s.archiver.CatchUpSpec(), s.positions.Spec())
+	return s.start(ctx, s.recovery.Spec(), s.archiver.CatchUp.Spec(), s.positions.Spec())
 }
 
 // start starts the actors that the consumer depends on and then the consumer, and registers it with

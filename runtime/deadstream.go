@@ -7,7 +7,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/retention"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/actors/monitor"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
@@ -36,7 +36,7 @@ func (s *Stream) newDeadStream() *deadStream {
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
-		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Init().Spec(),
+		monitor: (&monitor.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Init().Spec(),
 
 		writerArchives: s.archive != nil && (s.rt.host != nil || s.role == deadLetterRole),
 	}

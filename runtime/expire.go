@@ -51,26 +51,11 @@ func (s *Stream) expireAtOpen(ctx context.Context) {
 		return
 	}
 	for _, stream := range []*Stream{s, s.Dead()} {
-		expire := func(ctx context.Context) error { return stream.expireIfDue(ctx, s.expiry) }
+		expire := func(ctx context.Context) error { return stream.tiers().ExpireIfDue(ctx, s.expiry) }
 		if err := s.rt.firstExpiries.run(ctx, openExpiryTimeout, expire); err != nil {
 			s.rt.cfg.Logger.Warn("expiry failed, expired records may still be delivered", "stream", stream.name, "err", err)
 		}
 	}
-}
-
-func (s *Stream) expireIfDue(ctx context.Context, policy *lifecycle.Policy) error {
-	cutoff, err := policy.Cutoff(ctx)
-	if err != nil {
-		return err
-	}
-	due, err := s.tiers().MayHaveExpired(ctx, cutoff)
-	if err != nil {
-		return err
-	}
-	if !due {
-		return nil
-	}
-	return s.tiers().Expire(ctx, cutoff)
 }
 
 // PreviewExpire returns the number of records and dead letters, in all tiers, that are older than expire.

@@ -46,7 +46,7 @@ func (s *Stream) ownSettings() redislog.Settings {
 
 func (s *Stream) observeRecovery(n notice.Notice) {
 	if _, finished := n.(notice.Recovered); finished {
-		s.archiver.NotifyCatchUp() // restored groups may be lagging
+		s.archiver.CatchUp.Notify() // restored groups may be lagging
 	}
 	s.rt.cfg.Observer.Emit(n)
 }

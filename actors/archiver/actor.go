@@ -3,7 +3,6 @@ package archiver
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -39,7 +38,7 @@ func (a archiverActor) Receive(c actor.Context) {
 		}
 		a.continueIfBehind()
 	case archiveRequested:
-		a.main.markReceived()
+		a.main.MarkReceived()
 		a.archiveNow(ctx)
 	case evictionRequested:
 		a.scheduleEviction()
@@ -86,31 +85,8 @@ func (a archiverActor) continueIfBehind() {
 func (a *Archiver) Spec() supervise.Spec {
 	w := a.newWorker()
 	return supervise.Spec{Name: "archiver", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
-		a.main.component.Store(self.Component)
-		a.evictions.component.Store(self.Component)
+		a.main.Component.Store(self.Component)
+		a.evictions.Component.Store(self.Component)
 		return archiverActor{w, self}
 	}}
 }
-
-// notifier sends notifications to an actor, and coalesces them so that the mailbox contains at most
-// one. It is safe for concurrent use.
-type notifier struct {
-	// component is nil before the actor's start.
-	component atomic.Pointer[supervise.Component]
-	isPending atomic.Bool
-}
-
-// notify sends message, unless the actor has not started or the previous message is still pending.
-func (a *notifier) notify(message any) {
-	c := a.component.Load()
-	if c == nil {
-		return
-	}
-	waiting := a.isPending.Swap(true)
-	if !waiting {
-		c.Send(message)
-	}
-}
-
-// markReceived allows the next notification. The actor calls it when it handles the message.
-func (a *notifier) markReceived() { a.isPending.Store(false) }

@@ -19,7 +19,7 @@ import (
 func run(t *testing.T, a *worker) (stop func()) {
 	t.Helper()
 	system := supervise.NewSystem(supervise.Config{})
-	if err := system.Start(t.Context(), a.Spec(), a.CatchUpSpec()); err != nil {
+	if err := system.Start(t.Context(), a.Spec(), a.CatchUp.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	stop = func() { _ = system.Stop(context.Background()) }
@@ -50,7 +50,7 @@ func TestFullBatchIsArchivedImmediately(t *testing.T) {
 	for batches := range 3 {
 		w.append(49)
 		a.Notify(49)
-		if a.main.isPending.Load() || len(w.archived()) != 50*batches {
+		if a.main.Pending.Load() || len(w.archived()) != 50*batches {
 			t.Fatalf("batch %d is archived before it is complete", batches)
 		}
 		w.append(1)
@@ -71,7 +71,7 @@ func TestOnlyLeaseHolderArchives(t *testing.T) {
 	run(t, second)
 	w.append(10)
 	wait.For(t, "the first one still archives", func() bool { return len(w.archived()) == 20 })
-	if err := supervise.Ask[fullCycleRequest](t.Context(), second.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
+	if err := supervise.Ask[fullCycleRequest](t.Context(), second.main.Component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 		t.Fatalf("both work: %v", err)
 	}
 	stop()
@@ -128,7 +128,7 @@ func TestLaggingGroupWithoutConsumerDegradesHealth(t *testing.T) {
 	w.append(10)
 	a := w.archiver(Config{Keep: evtlog.KeepLast(3), Interval: 10 * time.Millisecond}, nil)
 	system := supervise.NewSystem(supervise.Config{})
-	w.must(system.Start(t.Context(), a.Spec(), a.CatchUpSpec()))
+	w.must(system.Start(t.Context(), a.Spec(), a.CatchUp.Spec()))
 	defer func() { _ = system.Stop(context.Background()) }()
 	degraded := func() bool {
 		return slices.ContainsFunc(system.Tree(), func(n supervise.Node) bool {

@@ -5,10 +5,10 @@ import (
 	"errors"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/trimming"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/trimming"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -244,7 +244,7 @@ func (w *worker) trim(ctx context.Context, through evtid.ID) error {
 	w.trimFinder.Held = res.Held
 	if res.Removed > 0 {
 		w.cfg.Observer.Emit(notice.Trimmed{Stream: w.cfg.Stream, Through: res.Through, Removed: res.Removed})
-		w.NotifyCatchUp()
+		w.CatchUp.Notify()
 	}
 	return restartIfOutdated(err)
 }

@@ -29,7 +29,7 @@ type evictionRequested struct{}
 // Evict again while memory is short.
 func (a *Archiver) Evict(through evtid.ID) {
 	a.evictThrough.Store(&through)
-	a.evictions.notify(evictionRequested{})
+	a.evictions.Notify(evictionRequested{})
 }
 
 // takeEviction returns and clears the pending request of [Archiver.Evict]. It returns the zero ID
@@ -44,7 +44,7 @@ func (a *Archiver) takeEviction() evtid.ID {
 
 // scheduleEviction starts the next cycle immediately, unless the actor is backing off after a failure.
 func (a archiverActor) scheduleEviction() {
-	a.evictions.markReceived()
+	a.evictions.MarkReceived()
 	if a.evictThrough.Load() != nil && a.Err() == nil {
 		a.self.After(0, tick{})
 	}

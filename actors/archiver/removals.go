@@ -17,7 +17,7 @@ func (w *worker) acceptRemovals(ctx context.Context) (restoreRequests int64, err
 		return 0, restartIfOutdated(err)
 	}
 	if removed.Entries > 0 {
-		w.NotifyCatchUp()
+		w.CatchUp.Notify()
 	}
 	if !removed.Empty() {
 		w.reportLost(notice.Lost{
@@ -33,7 +33,7 @@ func (w *worker) restorePending(ctx context.Context, requests int64) error {
 	if requests == 0 {
 		return nil
 	}
-	defer w.NotifyCatchUp() // the restore drops the unread records of catch-up streams
+	defer w.CatchUp.Notify() // the restore drops the unread records of catch-up streams
 	return restartIfOutdated(w.log.RestorePending(ctx, redislog.PendingRestore{
 		In: w.state, Requests: requests, Fetch: tier.Fetcher(w.arch, w.cfg.Stream),
 		OnLost: w.reportLost,

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/trimming"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/trimming"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"

@@ -6,9 +6,9 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog/actors/internal/trimming"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/engine/trimming"
 )
 
 // The messages of the retention actor.

@@ -2,15 +2,15 @@
 // of streams open. An idle stream costs about one Redis command per second.
 //
 // Each periodic actor of a stream runs its cycles through [Tracker.Run]. Once the stream has not
-// changed for five seconds, Run stops scheduling ticks, and the actor sleeps. A [Monitor] detects
-// changes while its stream is active, and one [IdleMonitor] checks all idle streams in a batch.
-// Both call [Tracker.Touch] to wake the actors.
+// changed for five seconds, Run stops scheduling ticks, and the actor sleeps. Package monitor
+// detects changes, and calls [Tracker.Touch] to wake the actors.
 //
 // No change is missed, because an actor goes to sleep only after a successful cycle that began when
 // the stream was already idle.
 package activity
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"time"
@@ -50,18 +50,18 @@ func (t *Tracker) Touch() {
 	t.mu.Lock()
 	t.lastChange = time.Now()
 	t.mu.Unlock()
-	t.wake()
+	t.Wake()
 }
 
-// isIdle reports whether the stream has had no change for idleAfter.
-func (t *Tracker) isIdle(now time.Time) bool {
+// IsIdle reports whether the stream has had no change for idleAfter.
+func (t *Tracker) IsIdle(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return now.Sub(t.lastChange) >= idleAfter
 }
 
-// wake sends each sleeping actor its tick.
-func (t *Tracker) wake() {
+// Wake sends each sleeping actor its tick.
+func (t *Tracker) Wake() {
 	t.mu.Lock()
 	sleepers := t.sleepers
 	t.sleepers, t.empty = nil, false
@@ -161,4 +161,22 @@ func (t *Tracker) sleepIfEmpty(self *supervise.Self, tick any) bool {
 		t.addSleeper(self, tick)
 	}
 	return t.empty
+}
+
+// Periodic returns an actor that calls cycle through [Tracker.Run] once a second. The actor is
+// ready after the first call.
+func (t *Tracker) Periodic(name string, cycle func(context.Context) error) supervise.Spec {
+	type tick struct{}
+	return supervise.Spec{Name: name, New: func(self *supervise.Self) actor.Actor {
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			switch ctx.Message().(type) {
+			case *actor.Started, tick:
+				t.Run(self, time.Second, tick{}, func() error {
+					err := cycle(self.Context())
+					self.Ready()
+					return err
+				})
+			}
+		})
+	}}
 }

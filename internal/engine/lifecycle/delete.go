@@ -101,7 +101,7 @@ func (s Stream) delete(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.upload(ctx)
+	return s.Upload(ctx)
 }
 
 func (s Stream) dropAll(ctx context.Context, name evtlog.StreamName) error {

@@ -2,137 +2,23 @@ package lifecycle
 
 import (
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"time"
-
-	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
-	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/notice"
 )
 
-// Name is the name of the actor, and of its lease.
-const Name = "history"
-
-const (
-	// maxDelay limits the time between attempts to take the lease, and the backoff after a failed cycle.
-	maxDelay = 30 * time.Second
-	// maxRedisBackoff limits the backoff while Redis is unavailable.
-	maxRedisBackoff = 4 * time.Second
-)
-
-// historyActor expires old records and uploads archived records to the bucket. It runs a cycle when
-// it starts, when the stream's first records are archived, and then periodically. It is separate
-// from the archiver, so that a slow bucket does not delay archiving.
-//
-// A lease that lasts one interval keeps other processes from repeating the cycle. The first cycle
-// ignores the lease, which may belong to a process that has crashed.
-type historyActor struct {
-	self               *supervise.Self
-	stream             Stream
-	deadStreams        func(context.Context) ([]Stream, error)
-	policy             *Policy
-	interval           time.Duration
-	owner              string
-	failures           int
-	lastCycleSucceeded bool
-}
-
-type tick struct{}
-
-// Specs returns the actor that expires and uploads a stream and its dead-letter streams, which it
-// lists with deadStreams in each cycle. It returns none if Expire is zero and there is no bucket.
-func Specs(policy *Policy, deadStreams func(context.Context) ([]Stream, error), first *FirstUpload) []supervise.Spec {
-	stream, expire := policy.Stream, policy.Expire
-	interval := expiryStep(expire)
-	b, hasBucket := stream.Archive.(tier.BucketArchive)
-	if hasBucket && (expire == 0 || b.UploadEvery() < interval) {
-		interval = max(b.UploadEvery(), time.Millisecond)
-	}
-	if interval == 0 {
-		return nil
-	}
-	owner := rand.Text()
-	return []supervise.Spec{{Name: Name, Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
-		if hasBucket {
-			first.actor.Store(self.Component)
-		}
-		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, policy: policy, interval: interval, owner: owner}
-	}}}
-}
-
-// expiryStep returns the granularity of expiry. Records expire in steps because each step rewrites
+// ExpiryStep returns the granularity of expiry. Records expire in steps because each step rewrites
 // a Parquet object.
-func expiryStep(expire time.Duration) time.Duration { return min(time.Hour, expire/24) }
+func ExpiryStep(expire time.Duration) time.Duration { return min(time.Hour, expire/24) }
 
 // newestExpiredID returns the newest ID that is due to expire at the given time.
 func newestExpiredID(now time.Time, expire time.Duration) evtid.ID {
-	id, _ := evtid.Before(now.Add(-expire).Truncate(expiryStep(expire))) // zero before 1970
+	id, _ := evtid.Before(now.Add(-expire).Truncate(ExpiryStep(expire))) // zero before 1970
 	return id
-}
-
-func (k *historyActor) Receive(c actor.Context) {
-	switch c.Message().(type) {
-	case *actor.Started, tick:
-		k.self.Ready()
-		delay, err := k.runCycle(k.self.Context())
-		k.lastCycleSucceeded = err == nil
-		k.self.Report(err)
-		if err != nil {
-			k.release() // another process may be able to reach the bucket
-		}
-		k.self.After(delay, tick{})
-	case firstRecords:
-		k.lastCycleSucceeded = false // Ignore the lease, which a cycle may have taken while the stream was still empty.
-		k.self.Send(tick{})
-	case *actor.Stopping:
-		k.release()
-	}
-}
-
-func (k *historyActor) release() {
-	ctx, cancel := context.WithTimeout(k.self.WorkContext(), time.Second)
-	defer cancel()
-	_ = k.stream.Redis.ReleaseLease(ctx, Name, k.owner) // after an error, the lease expires
-}
-
-// runCycle expires and uploads, and returns the delay until the next cycle.
-func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
-	held, err := k.stream.Redis.AcquireLease(ctx, Name, k.owner, k.interval)
-	if err != nil {
-		return k.backOff(maxRedisBackoff), err
-	}
-	if !held && k.lastCycleSucceeded { // after a failure, retry even without the lease
-		return min(k.interval, maxDelay), nil
-	}
-	dead, err := k.deadStreams(ctx)           // even after an error, process the streams that are known
-	cutoff, undecided := k.policy.Cutoff(ctx) // after an error, nothing expires, but uploads continue
-	for _, s := range append([]Stream{k.stream}, dead...) {
-		failure := errors.Join(undecided, s.Expire(ctx, cutoff), s.upload(ctx))
-		if failure != nil && err == nil {
-			err = fmt.Errorf("the archive of %s will keep growing: %w", s.name(), failure)
-		}
-	}
-	if err != nil {
-		return k.backOff(maxDelay), err
-	}
-	k.failures = 0
-	if k.policy.isWaiting() {
-		return min(k.interval, probationStep), nil
-	}
-	return k.interval, nil
-}
-
-// backOff counts a failure and returns the delay until the next cycle.
-func (k *historyActor) backOff(limit time.Duration) time.Duration {
-	k.failures++
-	return min(k.interval, limit, time.Second<<min(k.failures-1, 5))
 }
 
 // Expire removes the records up to cutoff from Redis, the archive and all consumer groups. Get
@@ -147,8 +33,8 @@ func (s Stream) Expire(ctx context.Context, cutoff evtid.ID) error {
 	return s.expireCopies(ctx, cutoff)
 }
 
-// MayHaveExpired reports whether the archive may contain records up to cutoff.
-func (s Stream) MayHaveExpired(ctx context.Context, cutoff evtid.ID) (bool, error) {
+// mayHaveExpired reports whether the archive may contain records up to cutoff.
+func (s Stream) mayHaveExpired(ctx context.Context, cutoff evtid.ID) (bool, error) {
 	watermark, err := s.Archive.Watermark(ctx, s.name())
 	if err != nil {
 		return false, err
@@ -162,7 +48,7 @@ func (s Stream) MayHaveExpired(ctx context.Context, cutoff evtid.ID) (bool, erro
 
 // expireRecords removes the expired records from Redis and the archive.
 func (s Stream) expireRecords(ctx context.Context, cutoff evtid.ID) error {
-	due, err := s.MayHaveExpired(ctx, cutoff)
+	due, err := s.mayHaveExpired(ctx, cutoff)
 	if err != nil {
 		return err
 	}
@@ -286,4 +172,20 @@ func (l Lifetime) CheckDelay(delay time.Duration) error {
 		return nil
 	}
 	return &evtlog.ConfigError{Field: "Delay", Value: delay.String(), Reason: reason, Hint: hint}
+}
+
+// ExpireIfDue is [Stream.Expire] with the cutoff of policy. It does nothing unless the archive may contain expired records.
+func (s Stream) ExpireIfDue(ctx context.Context, policy *Policy) error {
+	cutoff, err := policy.Cutoff(ctx)
+	if err != nil {
+		return err
+	}
+	due, err := s.mayHaveExpired(ctx, cutoff)
+	if err != nil {
+		return err
+	}
+	if !due {
+		return nil
+	}
+	return s.Expire(ctx, cutoff)
 }

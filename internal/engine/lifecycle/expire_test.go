@@ -13,21 +13,6 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-func TestHistoryActorRecoversSoonAfterLongRedisOutage(t *testing.T) {
-	t.Parallel()
-	srv := redistest.Start(t)
-	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	k := historyActor{stream: Stream{Redis: client.Log("q/s")}, interval: time.Hour, owner: "a", failures: 100}
-	srv.Kill()
-	if delay, err := k.runCycle(t.Context()); err == nil || delay > 5*time.Second {
-		t.Errorf("the next pass is in %s, after the error %v", delay, err)
-	}
-}
-
 // One record is two days old, and one is new. One group has read the old one, the other nothing.
 func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.T) {
 	t.Parallel()

@@ -1,8 +1,8 @@
 // Package lifecycle implements the operations that remove records from several storage tiers:
 // expiry, erasure by key, manual trims and the deletion of a stream.
 //
-// A [Stream] bundles the tiers of one stream. [Specs] returns the actor that periodically expires
-// records and uploads them to the bucket. The other operations run when an operator asks for them.
+// A [Stream] bundles the tiers of one stream. The actor in internal/actors/history periodically
+// expires records. The other operations run when an operator asks for them.
 //
 // Records are removed from Redis first and from the bucket last, so that a removed record cannot be
 // archived again. Every step is idempotent, so an interrupted operation can be retried.
@@ -12,12 +12,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/internal/storage/tier"
@@ -45,14 +43,6 @@ type Stream struct {
 }
 
 func (s Stream) name() evtlog.StreamName { return s.Redis.Stream() }
-
-// upload brings the bucket up to date, if the archive has a bucket.
-func (s Stream) upload(ctx context.Context) error {
-	if b, ok := s.Archive.(tier.BucketArchive); ok {
-		return b.Upload(ctx, s.name())
-	}
-	return nil
-}
 
 // syncedWatermark recovers the stream if necessary, and returns the published watermark. It fails
 // unless s.Archive is the stream's archive. The result is zero if the stream does not exist.
@@ -191,25 +181,27 @@ func (s Stream) checkTrimmed(ctx context.Context, through evtid.ID) error {
 	return err
 }
 
-// FirstUpload triggers an upload as soon as a stream's first records are archived, so that a new
-// user's SQL query finds a Parquet file without waiting for the upload interval. The zero value is
-// ready to use, and is safe for concurrent use.
-type FirstUpload struct {
-	// actor is nil if there is no bucket or the actor has not started. A starting actor uploads
-	// anyway.
-	actor atomic.Pointer[supervise.Component]
+// HasDeadStream reports whether Redis or the archive knows the dead-letter stream, even as an empty one.
+func (s Stream) HasDeadStream(ctx context.Context) (bool, error) {
+	name := s.name().Dead()
+	if name.Check() != nil { // no consumer of s can start
+		return false, nil
+	}
+	_, empty, err := s.Redis.Empty(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !empty || s.Archive == nil {
+		return !empty, nil
+	}
+	w, err := s.Archive.Watermark(ctx, name)
+	return !w.IsZero(), err
 }
 
-// firstRecords tells the history actor that the stream's first records were archived.
-type firstRecords struct{}
-
-// Observer returns the observer to give to the stream's archiver. It forwards every notice to next.
-func (u *FirstUpload) Observer(next notice.Observer) notice.Observer {
-	return func(n notice.Notice) {
-		next.Emit(n)
-		folded, ok := n.(notice.Archived)
-		if target := u.actor.Load(); ok && folded.After.IsZero() && target != nil {
-			target.Send(firstRecords{})
-		}
+// Upload brings the bucket up to date, if the archive has a bucket.
+func (s Stream) Upload(ctx context.Context) error {
+	if b, ok := s.Archive.(tier.BucketArchive); ok {
+		return b.Upload(ctx, s.name())
 	}
+	return nil
 }

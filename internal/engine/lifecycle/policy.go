@@ -20,8 +20,8 @@ const (
 	maxClockStep = 7 * 24 * time.Hour
 	// clockProbation is the running time after which expiry accepts a larger advance.
 	clockProbation = time.Hour
-	// probationStep is how often that running time is stored, so that it adds up across restarts.
-	probationStep = time.Minute
+	// ProbationStep is how often that running time is stored, so that it adds up across restarts.
+	ProbationStep = time.Minute
 	// clockRefresh is how often the accepted time is stored.
 	clockRefresh = time.Hour
 )
@@ -57,7 +57,7 @@ func (s StoredExpiry) withExpire(expire time.Duration, now time.Time) StoredExpi
 func (s StoredExpiry) withClock(now time.Time, ran time.Duration) (next StoredExpiry, accepted bool) {
 	step := now.Sub(time.UnixMilli(s.ClockMS))
 	if step > maxClockStep && s.Waited+ran < clockProbation {
-		if ran >= probationStep {
+		if ran >= ProbationStep {
 			s.Waited += ran
 		}
 		return s, false
@@ -230,7 +230,9 @@ func (p *Policy) accept(ctx context.Context, now time.Time) (accepted bool, err 
 	return accepted, nil
 }
 
-func (p *Policy) isWaiting() bool {
+// IsWaiting reports whether expiry is paused after a jump of the clock. Call [Policy.Cutoff] once per
+// [ProbationStep] during that pause.
+func (p *Policy) IsWaiting() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.waiting != StoredExpiry{}

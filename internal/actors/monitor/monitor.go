@@ -1,16 +1,19 @@
-package activity
+// Package monitor implements the actors "monitor" and "redis/idlemonitor", which detect changes to streams.
+//
+// The actors of an idle stream sleep (see package activity), but any Redis client can change the stream.
+// A [Monitor] therefore polls its stream while that stream is active, and one [IdleMonitor] polls all idle
+// streams in a batch. Both wake the stream's actors when they find a change.
+package monitor
 
 import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
-
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
@@ -20,14 +23,14 @@ import (
 // stream is idle, the Monitor sleeps and the [IdleMonitor] takes over.
 type Monitor struct {
 	Log     *redislog.Log
-	Tracker *Tracker
+	Tracker *activity.Tracker
 	// KeepFor is the stream's retention period, or zero. A record that reaches this age counts as a
 	// change, so that the actors wake up to trim it.
 	KeepFor time.Duration
 	// Source is set only for a dead-letter stream, to the tracker of the original stream. The
 	// monitor stays awake while the original stream is active, because dead letters may arrive
 	// then.
-	Source *Tracker
+	Source *activity.Tracker
 	// Prune makes the monitor remove trimmed records from the key index, no matter which Redis
 	// client trimmed them. The monitor then also deletes the cache of last IDs when memory is short.
 	Prune bool
@@ -63,9 +66,26 @@ func (m *Monitor) Spec() supervise.Spec {
 	return sleepsWith.AsleepIfEmpty(sleepsWith.Periodic("monitor", m.check))
 }
 
-// ReadState reads the baseline for the first check. Without this call, any existing stream counts
+// beginIdle starts the stream in the idle state. Its actors sleep after their first cycle, or
+// immediately if the stream is empty. The monitor reads the stream's state before they start, so
+// that any later change wakes them.
+func (m *Monitor) beginIdle(ctx context.Context) (deadEmpty bool) {
+	empty, deadEmpty, err := m.Log.Empty(ctx)
+	if err != nil { // the actors report it
+		m.Tracker.Touch()
+		return false
+	}
+	if empty {
+		m.Tracker.MarkEmpty()
+	} else {
+		m.readState(ctx)
+	}
+	return deadEmpty
+}
+
+// readState reads the baseline for the first check. Without this call, any existing stream counts
 // as changed at the first check.
-func (m *Monitor) ReadState(ctx context.Context) {
+func (m *Monitor) readState(ctx context.Context) {
 	summary, err := m.Log.Summary(ctx)
 	m.updateState(summary)
 	if err != nil {
@@ -84,7 +104,7 @@ func (m *Monitor) check(ctx context.Context) error {
 	if changed {
 		m.Tracker.Touch()
 	} else if m.Source != nil && m.checks%checksPerCycle == 0 {
-		m.Tracker.wake()
+		m.Tracker.Wake()
 	}
 	if err := m.prune(ctx, summary); err != nil {
 		return err
@@ -108,7 +128,7 @@ func (m *Monitor) checkClock(ctx context.Context, last evtid.ID) error {
 	if last.Time().Sub(now) <= aheadLimit {
 		return nil
 	}
-	return WaitingError{Reason: fmt.Errorf("the IDs of %s have reached %s, far ahead of the Redis clock, so delays, expiry and reads by time are wrong for new records; "+
+	return activity.WaitingError{Reason: fmt.Errorf("the IDs of %s have reached %s, far ahead of the Redis clock, so delays, expiry and reads by time are wrong for new records; "+
 		`correct the clock if it is slow, or see "Record timestamps are wrong" in docs/operate/monitoring.md`, m.Log.Stream(), last.Time().UTC().Format("2006-01-02 15:04 MST"))}
 }
 
@@ -153,120 +173,4 @@ func (m *Monitor) stateOf(summary redislog.Summary) state {
 		s.lastDue = time.Since(summary.Last.Time()) > m.KeepFor
 	}
 	return s
-}
-
-// Periodic returns an actor that calls cycle through [Tracker.Run] once a second. The actor is
-// ready after the first call.
-func (t *Tracker) Periodic(name string, cycle func(context.Context) error) supervise.Spec {
-	type tick struct{}
-	return supervise.Spec{Name: name, New: func(self *supervise.Self) actor.Actor {
-		return actor.ReceiveFunc(func(ctx actor.Context) {
-			switch ctx.Message().(type) {
-			case *actor.Started, tick:
-				t.Run(self, time.Second, tick{}, func() error {
-					err := cycle(self.Context())
-					self.Ready()
-					return err
-				})
-			}
-		})
-	}}
-}
-
-const (
-	// checksPerCycle is the number of checks after which the actors of an idle stream run one cycle
-	// anyway. That cycle detects problems that are invisible in Redis, such as an unavailable
-	// archive.
-	checksPerCycle = 60
-	// cyclesPerCheck limits how many streams are woken for such a cycle per check. The remaining
-	// streams wait for their turn.
-	cyclesPerCheck = 5
-)
-
-// IdleMonitor is the actor that checks all idle streams of a runtime once a second, with pipelined
-// commands. If a stream has changed or cannot be read, IdleMonitor wakes that stream's actors,
-// which then report any error. Its methods are safe for concurrent use.
-type IdleMonitor struct {
-	Client *redislog.Client
-
-	mu sync.Mutex
-	// streams is ordered by the time of the last periodic wake-up, oldest first.
-	streams []*watchedStream
-}
-
-type watchedStream struct {
-	*Monitor
-	open context.Context
-	// checks counts the checks since the last periodic wake-up. Only the actor uses it.
-	checks int
-}
-
-// Spec returns the actor, called "redis/idlemonitor".
-func (m *IdleMonitor) Spec() supervise.Spec {
-	return supervise.Periodic("redis/idlemonitor", time.Second, func(ctx context.Context) error {
-		m.check(ctx)
-		return nil
-	})
-}
-
-// Add registers a stream. The stream is unregistered when the context open ends.
-func (m *IdleMonitor) Add(open context.Context, stream *Monitor) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.streams = append(m.streams, &watchedStream{Monitor: stream, open: open})
-}
-
-// Streams returns the number of registered streams. A closed stream is counted until the next
-// check.
-func (m *IdleMonitor) Streams() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.streams)
-}
-
-func (m *IdleMonitor) check(ctx context.Context) {
-	idle, due := m.planCheck()
-	logs := make([]*redislog.Log, len(idle))
-	for i, s := range idle {
-		logs[i] = s.Log
-	}
-	for i, result := range m.Client.Summaries(ctx, logs) {
-		s := idle[i]
-		unchanged := result.Err == nil && !s.hasChanged(result.Summary)
-		if !unchanged {
-			s.Tracker.Touch()
-		}
-	}
-	for _, s := range due {
-		s.Tracker.wake()
-	}
-}
-
-// planCheck divides the idle streams into those to check and those that are due for their periodic
-// wake-up. It moves the due streams to the end of the list, and removes closed streams.
-func (m *IdleMonitor) planCheck() (idle, due []*watchedStream) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now := time.Now()
-	others := m.streams[:0]
-	idle = make([]*watchedStream, 0, len(m.streams))
-	for _, s := range m.streams {
-		if s.open.Err() != nil {
-			continue
-		}
-		s.checks++
-		isIdle := s.Tracker.isIdle(now)
-		if isIdle && s.checks >= checksPerCycle && len(due) < cyclesPerCheck {
-			s.checks = 0
-			due = append(due, s)
-			continue
-		}
-		others = append(others, s)
-		if isIdle {
-			idle = append(idle, s)
-		}
-	}
-	others = append(others, due...)
-	m.streams = slices.Delete(m.streams, len(others), len(m.streams))
-	return idle, due
 }

@@ -1,4 +1,12 @@
-package archiver
+// Package catchup implements the actor "catchup", which serves lagging consumer groups.
+//
+// A group is lagging if records were trimmed from Redis before the group read them. The actor copies
+// those records from the archive into the group's catch-up stream, a second Redis stream that its
+// consumers also read. A lease selects one process for this work, and [trimming.Filler] does the copying.
+//
+// The actor is separate from the archiver, so that it keeps working while a large batch is archived, and
+// can run in processes that only read the archive.
+package catchup
 
 import (
 	"cmp"
@@ -8,16 +16,47 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog/actors/internal/trimming"
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/engine/trimming"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
-// unattendedChecks is the number of Config.Interval intervals for which a catch-up stream may have no
+// unattendedChecks is the number of Server.Interval intervals for which a catch-up stream may have no
 // consumer before the actor is degraded.
 const unattendedChecks = 10
+
+// Log is the stream in Redis. [redislog.Log] implements it, and documents the methods.
+type Log interface {
+	Unattended(ctx context.Context, g redislog.LaggingGroup, idle time.Duration) (bool, error)
+	trimming.CatchUpLog
+	trimming.LeaseLog
+}
+
+// Server serves the lagging groups of one stream. Set the exported fields before the first use. It is
+// safe for concurrent use.
+type Server struct {
+	Stream  evtlog.StreamName
+	Log     Log
+	Archive archive.Archive
+	// Recover waits until Redis agrees with the archive.
+	Recover func(context.Context) (redislog.State, error)
+	// Interval is the time between two checks of the consumers. The actor looks for lagging groups five times as often.
+	Interval time.Duration
+	// Activity, Memory and Observer are optional.
+	Activity *activity.Tracker
+	Memory   trimming.Budget
+	Observer notice.Observer
+
+	wakeups supervise.Notifier
+}
+
+// tick runs a cycle.
+type tick struct{}
 
 // groupsMayLag reports that a trim or a recovery may have created a lagging group. The mailbox
 // contains at most one.
@@ -29,10 +68,10 @@ type recordDue struct{}
 // catchUpActor serves lagging groups, whose unread records are no longer in Redis. It copies those
 // records from the archive into each group's catch-up stream.
 type catchUpActor struct {
-	archiver *Archiver
-	self     *supervise.Self
-	lease    *trimming.Lease
-	filler   trimming.Filler
+	server *Server
+	self   *supervise.Self
+	lease  *trimming.Lease
+	filler trimming.Filler
 	// lastCheck is when checkConsumers last queried Redis. unattendedSince stores, for each lagging
 	// group without a consumer, when the group was first found in that state.
 	lastCheck       time.Time
@@ -41,7 +80,7 @@ type catchUpActor struct {
 
 // Receive implements [actor.Actor].
 func (l *catchUpActor) Receive(c actor.Context) {
-	ctx, cfg := l.self.Context(), &l.archiver.cfg
+	ctx, cfg := l.self.Context(), l.server
 	switch c.Message().(type) {
 	case *actor.Started, tick:
 		l.self.Ready()
@@ -50,7 +89,7 @@ func (l *catchUpActor) Receive(c actor.Context) {
 			l.lease.Release(ctx)
 		}
 	case groupsMayLag:
-		l.archiver.catchUp.markReceived()
+		l.server.wakeups.MarkReceived()
 		l.self.After(0, tick{})
 	case recordDue:
 		l.self.After(0, tick{})
@@ -100,7 +139,7 @@ func (l *catchUpActor) fill(ctx context.Context) error {
 // checkConsumers reports the actor as degraded while a lagging group has no consumer that reads its
 // catch-up stream.
 func (l *catchUpActor) checkConsumers(ctx context.Context) error {
-	log, cfg := l.archiver.log, &l.archiver.cfg
+	log, cfg := l.server.Log, l.server
 	if time.Since(l.lastCheck) < cfg.Interval {
 		return nil
 	}
@@ -129,20 +168,18 @@ func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 	return nil
 }
 
-// CatchUpSpec returns the specification of the actor that copies archived records back into Redis
-// for lagging consumer groups. This actor is separate from the archiver's, so that it keeps working
-// while a large batch is archived, and can run in processes that only read the archive.
-func (a *Archiver) CatchUpSpec() supervise.Spec {
+// Spec returns the specification of the actor.
+func (s *Server) Spec() supervise.Spec {
 	return supervise.Spec{Name: "catchup", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
-		a.catchUp.component.Store(self.Component)
-		l := &catchUpActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
+		s.wakeups.Component.Store(self.Component)
+		l := &catchUpActor{server: s, self: self, lease: trimming.NewLease(s.Log, "late")}
 		l.filler = trimming.Filler{
-			Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Recover: a.recoverer.AwaitReadable,
-			Budget: a.cfg.Memory, OnLost: a.reportLost, OnIdle: l.checkConsumers,
+			Log: s.Log, Stream: s.Stream, Archive: s.Archive, Recover: s.Recover,
+			Budget: s.Memory, OnLost: func(lost notice.Lost) { s.Observer.Emit(lost) }, OnIdle: l.checkConsumers,
 		}
 		return l
 	}}
 }
 
-// NotifyCatchUp tells the catch-up actor that a group may have started lagging. It never blocks.
-func (a *Archiver) NotifyCatchUp() { a.catchUp.notify(groupsMayLag{}) }
+// Notify tells the catch-up actor that a group may have started lagging. It never blocks.
+func (s *Server) Notify() { s.wakeups.Notify(groupsMayLag{}) }

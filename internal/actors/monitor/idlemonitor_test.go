@@ -1,8 +1,10 @@
-package activity
+package monitor
 
 import (
 	"context"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/engine/activity"
 )
 
 func TestIdleStreamsAreWokenInTurn(t *testing.T) {
@@ -11,15 +13,15 @@ func TestIdleStreamsAreWokenInTurn(t *testing.T) {
 		closed, end := context.WithCancel(t.Context())
 		end()
 		for range streams {
-			m.Add(t.Context(), &Monitor{Tracker: &Tracker{}})
-			m.Add(closed, &Monitor{Tracker: &Tracker{}})
+			m.add(t.Context(), &Monitor{Tracker: &activity.Tracker{}})
+			m.add(closed, &Monitor{Tracker: &activity.Tracker{}})
 		}
 		const rounds = 3
 		passes := map[*watchedStream]int{}
 		for range checksPerCycle - 1 + rounds*checksPerRound {
 			idle, due := m.planCheck()
-			if len(idle)+len(due) != streams || len(due) > cyclesPerCheck || m.Streams() != streams {
-				t.Fatalf("of %d streams, %d are checked and %d are due; %d are known", streams, len(idle), len(due), m.Streams())
+			if len(idle)+len(due) != streams || len(due) > cyclesPerCheck || m.count() != streams {
+				t.Fatalf("of %d streams, %d are checked and %d are due; %d are known", streams, len(idle), len(due), m.count())
 			}
 			for _, s := range due {
 				passes[s]++

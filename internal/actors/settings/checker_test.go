@@ -1,4 +1,4 @@
-package runtime
+package settings
 
 import (
 	"context"
@@ -37,14 +37,14 @@ func TestSettingsChanged(t *testing.T) {
 }
 
 // fastSettings returns a component that checks the server's settings every 5 ms.
-func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *settingsChecker {
+func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *Checker {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	return &settingsChecker{servers: client.Servers, interval: 5 * time.Millisecond, observer: observer, log: slog.New(slog.DiscardHandler)}
+	return &Checker{servers: client.Servers, interval: 5 * time.Millisecond, observer: observer, log: slog.New(slog.DiscardHandler)}
 }
 
 // An unsafe eviction policy that is set at run time is reported once, and once more when it is
@@ -68,7 +68,7 @@ func TestEvictionPolicyChangeIsReported(t *testing.T) {
 		return servers(ctx)
 	}
 	system := supervise.NewSystem(supervise.Config{})
-	go system.Start(t.Context(), s.spec())
+	go system.Start(t.Context(), s.Spec())
 	<-looks
 	srv.Do("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
 	for range 5 {
@@ -106,7 +106,7 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	looking := make(chan struct{})
-	s := &settingsChecker{interval: time.Hour, log: slog.New(slog.NewTextHandler(&text, nil)), servers: func(ctx context.Context) ([]redislog.ServerInfo, error) {
+	s := &Checker{interval: time.Hour, log: slog.New(slog.NewTextHandler(&text, nil)), servers: func(ctx context.Context) ([]redislog.ServerInfo, error) {
 		close(looking)
 		<-ctx.Done()
 		return nil, &redislog.ConnError{Op: "info", Err: context.Cause(ctx)}
@@ -123,5 +123,5 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 
 func TestSettingsCheckerStartsAndStops(t *testing.T) {
 	srv := redistest.Start(t)
-	supervisetest.StressRunner(t, func() supervise.Spec { return fastSettings(t, srv, nil).spec() })
+	supervisetest.StressRunner(t, func() supervise.Spec { return fastSettings(t, srv, nil).Spec() })
 }

@@ -1,4 +1,6 @@
-package runtime
+// Package settings implements the actor "redis/settings", which reads the configuration of the Redis
+// servers once a minute, and warns about settings that can lose records.
+package settings
 
 import (
 	"context"
@@ -7,18 +9,19 @@ import (
 	"sync"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
 
-// settingsCheckInterval is the time between two checks of the Redis settings, which operators can
+// checkInterval is the time between two checks of the Redis settings, which operators can
 // change at any time.
-const settingsCheckInterval = time.Minute
+const checkInterval = time.Minute
 
-// settingsChecker watches for Redis settings that can lose records, such as an eviction policy. It
+// Checker watches for Redis settings that can lose records, such as an eviction policy. It
 // emits one notice when it finds such a setting, and another when the setting has been corrected.
-type settingsChecker struct {
+type Checker struct {
 	servers  func(ctx context.Context) ([]redislog.ServerInfo, error)
 	interval time.Duration
 	observer notice.Observer
@@ -31,7 +34,20 @@ type settingsChecker struct {
 	evictionPolicy string
 }
 
-func (s *settingsChecker) spec() supervise.Spec {
+// New returns a Checker for the servers of client. It is safe for concurrent use.
+func New(client *redislog.Client, observer notice.Observer, log *slog.Logger) *Checker {
+	return &Checker{servers: client.Servers, interval: checkInterval, observer: observer, log: log}
+}
+
+// Warnings returns a message for each unsafe setting that the last check found.
+func (s *Checker) Warnings() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.warnings)
+}
+
+// Spec returns the specification of the actor.
+func (s *Checker) Spec() supervise.Spec {
 	return supervise.Periodic("redis/settings", s.interval, func(ctx context.Context) error {
 		s.check(ctx)
 		return nil
@@ -40,7 +56,7 @@ func (s *settingsChecker) spec() supervise.Spec {
 
 // check reads the settings once. It only logs an error, because other components already report an
 // unavailable server, and some hosted servers hide their settings.
-func (s *settingsChecker) check(ctx context.Context) {
+func (s *Checker) check(ctx context.Context) {
 	servers, err := s.servers(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -71,8 +87,8 @@ func (s *settingsChecker) check(ctx context.Context) {
 	}
 }
 
-// checkCommit returns an error if Redis is known to evict keys, which breaks the guarantee of [Commit].
-func (s *settingsChecker) checkCommit(ctx context.Context) error {
+// CheckCommit returns an error if Redis is known to evict keys, which breaks the guarantee of Commit durability.
+func (s *Checker) CheckCommit(ctx context.Context) error {
 	if s.evictionErr() == nil {
 		return nil
 	}
@@ -80,22 +96,13 @@ func (s *settingsChecker) checkCommit(ctx context.Context) error {
 	return s.evictionErr()
 }
 
-func (s *settingsChecker) evictionErr() error {
+func (s *Checker) evictionErr() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.evictionPolicy == "" {
 		return nil
 	}
-	return configError("Durability", "commit", "Redis has maxmemory-policy "+s.evictionPolicy+", which can evict idempotency keys, so a retry could be stored twice; set maxmemory-policy noeviction")
-}
-
-// ServerWarnings returns a message for each Redis setting that could lose records, as of the last
-// check. The settings are checked once a minute, and each change is also reported with
-// [notice.ServerWarning].
-func (rt *Runtime) ServerWarnings() []string {
-	rt.settings.mu.Lock()
-	defer rt.settings.mu.Unlock()
-	return slices.Clone(rt.settings.warnings)
+	return &evtlog.ConfigError{Field: "Durability", Value: "commit", Reason: "Redis has maxmemory-policy " + s.evictionPolicy + ", which can evict idempotency keys, so a retry could be stored twice; set maxmemory-policy noeviction"}
 }
 
 // settingsChanged returns a notice for each warning that has appeared or disappeared between two
