@@ -59,7 +59,7 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
 		return nil, err
 	}
-	startsAtEnd := cfg.Start == evtlog.FromNew && s.isArchived() && !g.isInRedis(ctx)
+	startsAtEnd := cfg.Start == evtlog.FromNew && s.recovery.IsArchived() && !g.isInRedis(ctx)
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, BatchHandler: batchHandler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, FetchSize: cfg.FetchSize, Block: cfg.Block,
@@ -115,7 +115,7 @@ func (s *Stream) awaitNewestVisible(ctx context.Context) error {
 		return err
 	}
 	for {
-		state, err := s.awaitGroups(ctx)
+		state, err := s.recovery.AwaitGroups(ctx)
 		switch {
 		case err != nil:
 			return err

@@ -109,7 +109,7 @@ func (d drainSet) checkGroups(ctx context.Context) (tops []evtid.ID, behind stri
 	for _, m := range d {
 		var top evtid.ID
 		var done bool
-		err := m.group.stream.withGroups(ctx, func() (err error) {
+		err := m.group.stream.recovery.WithGroups(ctx, func() (err error) {
 			top, done, err = m.caughtUp(ctx)
 			return err
 		})
@@ -164,7 +164,7 @@ func (g *Group) hasFinished(ctx context.Context, info redislog.GroupInfo, top ev
 	if finished(top, info.LastDelivered, info.Pending) {
 		return true, nil
 	}
-	if info.Pending > 0 || info.Lagging || !g.stream.isArchived() {
+	if info.Pending > 0 || info.Lagging || !g.stream.recovery.IsArchived() {
 		return false, nil
 	}
 	unread, err := g.stream.redis.PageBefore(ctx, info.LastDelivered, top, 1)

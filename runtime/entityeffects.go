@@ -39,4 +39,4 @@ func (s *Stream) archiveVisible(ctx context.Context, id evtlog.ID) error {
 	return s.WaitArchived(ctx, id)
 }
 
-func (s *Stream) hasExternalArchive() bool { return s.archive == nil && s.isArchived() }
+func (s *Stream) hasExternalArchive() bool { return s.archive == nil && s.recovery.IsArchived() }

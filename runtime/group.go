@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/actors/positions"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -84,7 +85,7 @@ func (g *Group) members(ctx context.Context) (members []redislog.MemberInfo, err
 
 // use is like [Stream.withGroups] for commands of this group, which it restores if necessary.
 func (g *Group) use(ctx context.Context, commands func(*redislog.Group) error) error {
-	return g.stream.withGroups(ctx, func() error {
+	return g.stream.recovery.WithGroups(ctx, func() error {
 		err := commands(g.stream.redis.Group(g.name))
 		if errors.Is(err, evtlog.ErrNoGroup) {
 			// A restore begins a new epoch, so the commands run again.
@@ -289,7 +290,7 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 			n++
 		}
 	}
-	if uncounted, missing := missingTo(err); missing && span.After.Less(uncounted) {
+	if uncounted, missing := logreader.MissingTo(err); missing && span.After.Less(uncounted) {
 		r.Exact = false
 		span.After = uncounted
 		rest, err := r.count(ctx, s, span)
@@ -323,18 +324,9 @@ func (s *Stream) memberPositions() streamconsumer.Positions {
 	return s.positions
 }
 
-// groups lists the stream's groups, after restoring them if Redis has lost data.
-func (s *Stream) groups(ctx context.Context) (groups []redislog.GroupInfo, err error) {
-	err = s.withGroups(ctx, func() (err error) {
-		groups, err = s.redis.Groups(ctx)
-		return err
-	})
-	return groups, err
-}
-
 // restore recreates the group from the archive if Redis has lost it.
 func (g *Group) restore(ctx context.Context) error {
-	state, err := g.stream.awaitGroups(ctx)
+	state, err := g.stream.recovery.AwaitGroups(ctx)
 	if err != nil {
 		return err
 	}
@@ -350,15 +342,15 @@ var errUnconfirmed = errors.New("the change is not confirmed in the archive, and
 // stream has an archive. apply must be idempotent, because it may be called more than once.
 func (g *Group) change(ctx context.Context, apply func() error) error {
 	s := g.stream
-	state, err := s.awaitGroups(ctx)
+	state, err := s.recovery.AwaitGroups(ctx)
 	if err != nil {
 		return err
 	}
-	if s.isArchived() && !state.Exists { // archiving the change would create a stream whose name may be misspelt
+	if s.recovery.IsArchived() && !state.Exists { // archiving the change would create a stream whose name may be misspelt
 		return apply()
 	}
 	// A loss during apply must not be reported as a missing group.
-	checked := func() error { return s.withGroups(ctx, apply) }
+	checked := func() error { return s.recovery.WithGroups(ctx, apply) }
 	if s.positions != nil {
 		return s.positions.Change(ctx, g.name, checked)
 	}

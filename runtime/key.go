@@ -121,7 +121,11 @@ func (k *Key) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record
 // Follow yields the stored and future records of this key, as [Stream.Follow] does. If the key is
 // invalid, it yields one error and ends.
 func (k *Key) Follow(ctx context.Context, after evtlog.ID) iter.Seq2[evtlog.Record, error] {
-	return func(yield func(evtlog.Record, error) bool) { follow(ctx, k, after, recordReceiver(yield)) }
+	s, key, err := k.scope()
+	if err != nil {
+		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
+	}
+	return s.followed.Records(ctx, key, after)
 }
 
 // Last returns the ID of the key's newest record, or the zero ID if it has no record. Errors are those

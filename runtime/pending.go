@@ -91,7 +91,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 			yield(nil, err)
 			return
 		}
-		before, err := g.stream.awaitGroups(ctx)
+		before, err := g.stream.recovery.AwaitGroups(ctx)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -114,7 +114,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 				return
 			}
 		}
-		yield(nil, g.stream.checkGroupsSince(ctx, before))
+		yield(nil, g.stream.recovery.CheckGroupsSince(ctx, before))
 	}
 }
 
@@ -124,7 +124,7 @@ func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before
 	if err != nil {
 		return nil, err
 	}
-	if err := g.stream.checkGroupsSince(ctx, before); err != nil {
+	if err := g.stream.recovery.CheckGroupsSince(ctx, before); err != nil {
 		return nil, err
 	}
 	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !archivewait.IsVisible(p.ID, state) }))
@@ -263,7 +263,7 @@ func (g *Group) DeadLetterNow(ctx context.Context, record evtlog.ID) (DeadLetter
 func (g *Group) ackDeadLettered(ctx context.Context, l DeadLetter, before redislog.State) error {
 	s := g.stream
 	err := g.change(ctx, func() error {
-		if err := s.checkGroupsSince(ctx, before); err != nil {
+		if err := s.recovery.CheckGroupsSince(ctx, before); err != nil {
 			return err
 		}
 		return s.redis.Group(g.name).ReleasePending(ctx, l.Origin, l.ID)
@@ -296,7 +296,7 @@ func (p PendingRecord) deadLetter(group string, now time.Time) redislog.DeadLett
 // findVisible is like findPending, and waits until users may see the record, because Retry would deliver
 // it from its dead letter. It also returns the stream's state from before the search.
 func (g *Group) findVisible(ctx context.Context, id evtlog.ID) (p PendingRecord, before redislog.State, err error) {
-	before, err = g.stream.awaitGroups(ctx)
+	before, err = g.stream.recovery.AwaitGroups(ctx)
 	if err != nil {
 		return p, before, err
 	}
@@ -307,7 +307,7 @@ func (g *Group) findVisible(ctx context.Context, id evtlog.ID) (p PendingRecord,
 	if err := g.stream.waiters.AwaitVisible(ctx, id); err != nil {
 		return p, before, g.deadLetterError(id, err)
 	}
-	return p, before, g.stream.checkGroupsSince(ctx, before)
+	return p, before, g.stream.recovery.CheckGroupsSince(ctx, before)
 }
 
 // findPending returns the pending record with the given ID, including its fields.

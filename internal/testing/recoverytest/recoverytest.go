@@ -4,6 +4,7 @@ package recoverytest
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
@@ -15,6 +16,12 @@ import (
 // New returns a Recoverer that has no settings of its own and leaves the consumer groups where they are.
 func New(log *redislog.Log, arch archive.Archive, observer notice.Observer) *recovery.Recoverer {
 	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Observer: observer})
+}
+
+// NewCommit is like [New] for a writer with Commit durability.
+func NewCommit(log *redislog.Log, arch archive.Archive) *recovery.Recoverer {
+	settings := &redislog.Settings{Commit: true, Window: time.Hour}
+	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Settings: settings})
 }
 
 // settingsOnly keeps the settings in memory, and stores no positions.

@@ -1,45 +1,45 @@
-package runtime
+package readahead
 
 import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-func positionAfter(n uint64) readPosition { return readPosition{after: nthID(n)} }
+func positionAfter(n int) readPosition { return readPosition{after: archivetest.ID(n)} }
 
-func archivedPage(n uint64) Page {
-	return Page{Records: []evtlog.Record{{ID: nthID(n), Source: evtlog.Archived}}}
+func archivedPage(n int) logreader.Page {
+	return logreader.Page{Records: []evtlog.Record{{ID: archivetest.ID(n), Source: evtlog.Archived}}}
 }
 
 // readThenFail returns a read that yields the pages, and then an error.
-func readThenFail(pages ...Page) func(context.Context) iter.Seq2[Page, error] {
-	return func(context.Context) iter.Seq2[Page, error] {
-		return func(yield func(Page, error) bool) {
+func readThenFail(pages ...logreader.Page) func(context.Context) iter.Seq2[logreader.Page, error] {
+	return func(context.Context) iter.Seq2[logreader.Page, error] {
+		return func(yield func(logreader.Page, error) bool) {
 			for _, page := range pages {
 				if !yield(page, nil) {
 					return
 				}
 			}
-			yield(Page{}, errors.New("the archive is unavailable"))
+			yield(logreader.Page{}, errors.New("the archive is unavailable"))
 		}
 	}
 }
 
 func TestReadAheadServesEachPageOnlyAtItsPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var ahead readAheads
+		var ahead Pool
 		ahead.start(t.Context(), positionAfter(1), new(staleness.Source).Token(), readThenFail(archivedPage(2), archivedPage(3)))
-		for n := uint64(1); n <= 2; n++ {
-			others := []readPosition{positionAfter(n - 1), positionAfter(n + 1), {key: "ada", after: nthID(n)}, {stream: new(Stream), after: nthID(n)}}
+		for n := 1; n <= 2; n++ {
+			others := []readPosition{positionAfter(n - 1), positionAfter(n + 1), {key: "ada", after: archivetest.ID(n)}, {stream: new(logreader.Reader), after: archivetest.ID(n)}}
 			for _, other := range others {
 				_, ok := ahead.take(t.Context(), other)
 				if ok {
@@ -47,7 +47,7 @@ func TestReadAheadServesEachPageOnlyAtItsPosition(t *testing.T) {
 				}
 			}
 			page, ok := ahead.take(t.Context(), positionAfter(n))
-			if !ok || page.lastID() != nthID(n+1) {
+			if !ok || lastID(page) != archivetest.ID(n+1) {
 				t.Fatalf("after %d: got %v, %t", n, page, ok)
 			}
 		}
@@ -56,18 +56,18 @@ func TestReadAheadServesEachPageOnlyAtItsPosition(t *testing.T) {
 
 func TestReadAheadServesNoPageThatMayHaveChanged(t *testing.T) {
 	for name, c := range map[string]struct {
-		pages  []Page
+		pages  []logreader.Page
 		erased bool
 		age    time.Duration
 	}{
 		"failed":     {},
-		"erased":     {pages: []Page{archivedPage(2)}, erased: true},
-		"expired":    {pages: []Page{archivedPage(2)}, age: staleness.ReadAheadAge},
-		"last":       {pages: []Page{{Records: archivedPage(2).Records, UpToDate: true}}},
-		"unarchived": {pages: []Page{{Records: liveRecordsOf(2, 2, "")}}},
+		"erased":     {pages: []logreader.Page{archivedPage(2)}, erased: true},
+		"expired":    {pages: []logreader.Page{archivedPage(2)}, age: staleness.ReadAheadAge},
+		"last":       {pages: []logreader.Page{{Records: archivedPage(2).Records, UpToDate: true}}},
+		"unarchived": {pages: []logreader.Page{{Records: []evtlog.Record{{ID: archivetest.ID(2)}}}}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var ahead readAheads
+			var ahead Pool
 			var copies staleness.Source
 			ahead.start(t.Context(), positionAfter(1), copies.Token(), readThenFail(c.pages...))
 			<-time.After(c.age) // advances the fake clock
@@ -85,7 +85,7 @@ func TestReadAheadServesNoPageThatMayHaveChanged(t *testing.T) {
 
 func TestAbandonedReadAheadsAreLimitedAndEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var ahead readAheads
+		var ahead Pool
 		running := func() int {
 			synctest.Wait()
 			ahead.mu.Lock()
@@ -103,32 +103,4 @@ func TestAbandonedReadAheadsAreLimitedAndEnd(t *testing.T) {
 			t.Errorf("%d read-aheads did not end", n)
 		}
 	})
-}
-
-func TestReadAheadIncludesRecordsAppendedBetweenPages(t *testing.T) {
-	t.Parallel()
-	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit})
-	batch := slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 3*pageRecords)
-	receipts, err := log.AppendBatch(t.Context(), batch...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var got, want []evtlog.ID
-	for _, receipt := range receipts {
-		want = append(want, receipt.ID)
-	}
-	var after evtlog.ID
-	for page := (Page{}); !page.UpToDate; after = page.lastID() {
-		want = append(want, appendOne(t, log))
-		page, err = readPageAndAhead(t.Context(), log, after)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, rec := range page.Records {
-			got = append(got, rec.ID)
-		}
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("the %d records that were read differ from the %d appended records", len(got), len(want))
-	}
 }

@@ -1,4 +1,4 @@
-package runtime
+package follow
 
 import (
 	"context"
@@ -29,10 +29,10 @@ const (
 
 // liveReader reads new records from Redis on behalf of all followers in the process, so that the
 // load on Redis does not grow with their number. One goroutine waits for appends to all followed
-// streams on a single connection, and adds the records to each stream's liveStream buffer. The
+// streams on a single connection, and adds the records to each stream's buffer. The
 // goroutine runs only while there are followers.
 type liveReader struct {
-	budget *liveBudget
+	budget *bufferBudget
 	client *redislog.Client
 	copies *staleness.Source
 	// ctx ends with the runtime.
@@ -47,53 +47,14 @@ type liveReader struct {
 	interrupt context.CancelFunc
 }
 
-// liveReaders holds the live readers of a runtime. There is one for a single Redis server, and one
-// per queue in a Redis Cluster, where queues can be on different servers.
-type liveReaders struct {
-	budget liveBudget
-	client *redislog.Client
-	copies *staleness.Source
-	// ctx ends with the runtime.
-	ctx context.Context
-
-	mu      sync.Mutex
-	byGroup map[string]*liveReader
-}
-
-func newLiveReaders(ctx context.Context, client *redislog.Client, copies *staleness.Source) *liveReaders {
-	return &liveReaders{client: client, copies: copies, ctx: ctx, byGroup: map[string]*liveReader{}}
-}
-
 // join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReaders) join(redis *redislog.Log) (s *liveStream, leave func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	group := r.client.WatchGroup(redis.Stream())
-	reader := r.byGroup[group]
-	if reader == nil {
-		reader = &liveReader{budget: &r.budget, client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followedStream{}, interrupt: func() {}}
-		r.byGroup[group] = reader
-	}
-	return reader.join(redis)
-}
-
-// wait waits until all live readers have ended. Cancel r.ctx first.
-func (r *liveReaders) wait() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, reader := range r.byGroup {
-		reader.wait()
-	}
-}
-
-// join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReader) join(redis *redislog.Log) (s *liveStream, leave func()) {
+func (r *liveReader) join(redis *redislog.Log) (s *buffer, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	name := redis.Stream()
 	f := r.streams[name]
 	if f == nil || f.redis.IsArchived() != redis.IsArchived() { // the stream may have been reopened with an archive
-		f = &followedStream{liveStream: newLiveStream(r.budget), redis: redis, copies: r.copies}
+		f = &followedStream{buffer: newBuffer(r.budget), redis: redis, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -102,7 +63,7 @@ func (r *liveReader) join(redis *redislog.Log) (s *liveStream, leave func()) {
 		r.done.Go(r.run)
 	}
 	f.followers++
-	return f.liveStream, func() {
+	return f.buffer, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		f.followers--

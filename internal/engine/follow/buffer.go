@@ -1,4 +1,4 @@
-package runtime
+package follow
 
 import (
 	"slices"
@@ -6,26 +6,27 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 )
 
 const (
-	// liveRecords and liveBytes limit the records of one stream that are kept for its followers.
-	liveRecords = 4096
-	liveBytes   = 4 << 20
+	// bufferRecords and bufferBytes limit the records of one stream that are kept for its followers.
+	bufferRecords = 4096
+	bufferBytes   = 4 << 20
 	// keyShare divides both limits for the followers of one key.
 	keyShare = 16
 )
 
-// liveStream buffers the newest records of a stream, or of one key, for all of its followers. A
+// buffer holds the newest records of a stream, or of one key, for all of its followers. A
 // liveReader fills it. A follower reads from the log instead if it is behind the
 // buffer, or if its next record is stale and so may have been erased.
 //
-// Only the goroutine that fills a liveStream changes top and err, so this goroutine reads them
+// Only the goroutine that fills a buffer changes top and err, so this goroutine reads them
 // without the lock.
-type liveStream struct {
-	budget *liveBudget
-	charge liveCharge
+type buffer struct {
+	budget *bufferBudget
+	charge budgetCharge
 
 	mu sync.Mutex
 	// records contains every record with base < ID <= top.
@@ -42,16 +43,16 @@ type liveStream struct {
 	// err is the reason why the buffer cannot currently be filled.
 	err     error
 	changed chan struct{}
-	// share is the divisor that is applied to liveRecords and liveBytes.
+	// share is the divisor that is applied to bufferRecords and bufferBytes.
 	share int
 	// keys contains a child buffer for each followed key, so that a record wakes only the followers
 	// of its key. The parent's mu guards the map and each child's followers.
-	keys      map[string]*liveStream
+	keys      map[string]*buffer
 	followers int
 }
 
-// liveView is a snapshot of a liveStream from a follower's cursor onwards.
-type liveView struct {
+// bufferView is a snapshot of a buffer from a follower's cursor onwards.
+type bufferView struct {
 	// running is false until the live reader has found a record in Redis, and while the stream needs
 	// recovery.
 	running bool
@@ -73,17 +74,17 @@ type liveView struct {
 	changed <-chan struct{}
 }
 
-func newLiveStream(budget *liveBudget) *liveStream {
-	return &liveStream{budget: budget, changed: make(chan struct{}), share: 1, keys: map[string]*liveStream{}}
+func newBuffer(budget *bufferBudget) *buffer {
+	return &buffer{budget: budget, changed: make(chan struct{}), share: 1, keys: map[string]*buffer{}}
 }
 
 // joinKey adds a follower of one key. The caller runs leave when it is done.
-func (s *liveStream) joinKey(key string) (child *liveStream, leave func()) {
+func (s *buffer) joinKey(key string) (child *buffer, leave func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	child = s.keys[key]
 	if child == nil {
-		child = &liveStream{budget: s.budget, changed: make(chan struct{}), share: keyShare, base: s.base, err: s.err}
+		child = &buffer{budget: s.budget, changed: make(chan struct{}), share: keyShare, base: s.base, err: s.err}
 		for i := range s.records { // an HTTP client joins again after each page
 			if s.records[i].Key() == key {
 				child.store(s.records[i:i+1], s.tokens[i])
@@ -104,10 +105,10 @@ func (s *liveStream) joinKey(key string) (child *liveStream, leave func()) {
 	}
 }
 
-func (s *liveStream) viewAfter(cursor evtid.ID) liveView {
+func (s *buffer) viewAfter(cursor evtid.ID) bufferView {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v := liveView{running: !s.top.IsZero(), top: s.top, generation: s.generation, err: s.err, changed: s.changed}
+	v := bufferView{running: !s.top.IsZero(), top: s.top, generation: s.generation, err: s.err, changed: s.changed}
 	if !cursor.Less(s.quietAfter) {
 		v.quietTo = s.quietTo
 	}
@@ -130,7 +131,7 @@ func (s *liveStream) viewAfter(cursor evtid.ID) liveView {
 }
 
 // reset empties the buffer, which continues with the first record after top.
-func (s *liveStream) reset(top evtid.ID) {
+func (s *buffer) reset(top evtid.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, child := range s.keys {
@@ -145,7 +146,7 @@ func (s *liveStream) reset(top evtid.ID) {
 }
 
 // evict drops the buffered records. A follower that has not received them reads the log.
-func (s *liveStream) evict() {
+func (s *buffer) evict() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.records); n > 0 {
@@ -156,7 +157,7 @@ func (s *liveStream) evict() {
 }
 
 // markQuiet records that the key has no record between s.top and to.
-func (s *liveStream) markQuiet(to evtid.ID) {
+func (s *buffer) markQuiet(to evtid.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.top.Less(to) {
@@ -165,7 +166,7 @@ func (s *liveStream) markQuiet(to evtid.ID) {
 }
 
 // fail sets the error that followers yield until resume is called.
-func (s *liveStream) fail(err error) {
+func (s *buffer) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = err
@@ -175,7 +176,7 @@ func (s *liveStream) fail(err error) {
 	s.notify()
 }
 
-func (s *liveStream) resume() {
+func (s *buffer) resume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err = nil
@@ -185,17 +186,17 @@ func (s *liveStream) resume() {
 }
 
 // add appends records that follow the newest one without a gap.
-func (s *liveStream) add(records []evtlog.Record, token staleness.Token) {
+func (s *buffer) add(records []evtlog.Record, token staleness.Token) {
 	s.store(records, token)
 	s.budget.enforce()
 }
 
 // store is add without eviction, so the caller may hold the lock of the parent.
-func (s *liveStream) store(records []evtlog.Record, token staleness.Token) {
+func (s *buffer) store(records []evtlog.Record, token staleness.Token) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {
-		s.bytes += footprint(r)
+		s.bytes += logreader.Footprint(r)
 		s.tokens = append(s.tokens, token)
 	}
 	for i := 0; i < len(records) && len(s.keys) > 0; i++ {
@@ -205,7 +206,7 @@ func (s *liveStream) store(records []evtlog.Record, token staleness.Token) {
 	}
 	s.records = append(s.records, records...)
 	s.top = records[len(records)-1].ID
-	if len(s.records) > liveRecords/s.share || s.bytes > liveBytes/s.share {
+	if len(s.records) > bufferRecords/s.share || s.bytes > bufferBytes/s.share {
 		s.dropOldest()
 	}
 	s.budget.update(s)
@@ -214,10 +215,10 @@ func (s *liveStream) store(records []evtlog.Record, token staleness.Token) {
 
 // dropOldest shrinks the buffer to half of its limits. It copies the remaining records, because
 // followers may still be reading the old array.
-func (s *liveStream) dropOldest() {
+func (s *buffer) dropOldest() {
 	n := 0
-	for len(s.records)-n > liveRecords/s.share/2 || s.bytes > liveBytes/s.share/2 {
-		s.bytes -= footprint(s.records[n])
+	for len(s.records)-n > bufferRecords/s.share/2 || s.bytes > bufferBytes/s.share/2 {
+		s.bytes -= logreader.Footprint(s.records[n])
 		s.base = s.records[n].ID
 		n++
 	}
@@ -225,7 +226,7 @@ func (s *liveStream) dropOldest() {
 	s.tokens = slices.Delete(s.tokens, 0, n)
 }
 
-func (s *liveStream) notify() {
+func (s *buffer) notify() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }

@@ -1,4 +1,4 @@
-package runtime
+package follow
 
 import (
 	"strconv"
@@ -11,11 +11,11 @@ import (
 
 func TestFollowedStreamsShareOneBudget(t *testing.T) {
 	t.Parallel()
-	var budget liveBudget
-	records := liveRecordsOf(6, 9, strings.Repeat("x", 500_000))
-	streams := make([]*liveStream, 200)
+	var budget bufferBudget
+	records := recordsOf(6, 9, strings.Repeat("x", 500_000))
+	streams := make([]*buffer, 200)
 	for i := range streams {
-		streams[i] = newLiveStream(&budget)
+		streams[i] = newBuffer(&budget)
 		streams[i].reset(nthID(5))
 		streams[i].add(records, staleness.Token{})
 	}
@@ -23,7 +23,7 @@ func TestFollowedStreamsShareOneBudget(t *testing.T) {
 	for _, s := range streams {
 		total += s.bytes
 	}
-	if total > liveBudgetBytes || len(streams[199].records) != len(records) {
+	if total > budgetBytes || len(streams[199].records) != len(records) {
 		t.Errorf("%d bytes are buffered, and the newest stream has %d records", total, len(streams[199].records))
 	}
 	if streams[0].viewAfter(nthID(8)).covered {
@@ -36,8 +36,8 @@ func TestFollowedStreamsShareOneBudget(t *testing.T) {
 
 func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
 	t.Parallel()
-	var budget liveBudget
-	s := newLiveStream(&budget)
+	var budget bufferBudget
+	s := newBuffer(&budget)
 	s.reset(nthID(5))
 	value := evtlog.F("v", strings.Repeat("x", 100_000))
 	var leaves []func()
@@ -51,8 +51,8 @@ func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
 	for _, child := range s.keys {
 		total += child.bytes
 	}
-	if total > liveBudgetBytes {
-		t.Errorf("%d bytes are buffered, want at most %d", total, liveBudgetBytes)
+	if total > budgetBytes {
+		t.Errorf("%d bytes are buffered, want at most %d", total, budgetBytes)
 	}
 	for _, leave := range leaves {
 		leave()

@@ -1,4 +1,4 @@
-package runtime
+package follow
 
 import (
 	"context"
@@ -21,12 +21,12 @@ import (
 // Its methods never wait for recovery, which would delay the liveReader's other streams. They keep
 // the buffer empty instead, so that the followers read the log and wait there.
 type followedStream struct {
-	*liveStream
+	*buffer
 	redis  *redislog.Log
 	copies *staleness.Source
 	// state and epoch are those of the last reset.
 	state redislog.State
-	epoch redisEpoch
+	epoch logreader.Epoch
 	// lastEntry and lastCommit are the entry IDs after which the reader waits for an append and for
 	// a published watermark. lastEntry can be an entry of another client that is no valid record.
 	lastEntry, lastCommit string
@@ -39,23 +39,9 @@ type followedStream struct {
 	lastLeftAt time.Time
 }
 
-// redisEpoch changes when Redis may have lost records of a stream. For a stream without an epoch,
-// the number of restarts of Redis is the only evidence.
-type redisEpoch struct {
-	epoch    string
-	restarts int64
-}
-
-func epochOf(state redislog.State, restarts int64) redisEpoch {
-	if state.Ready() {
-		return redisEpoch{epoch: state.Epoch}
-	}
-	return redisEpoch{restarts: restarts}
-}
-
 // continuesIn reports whether the buffer's epoch is still that of state.
 func (s *followedStream) continuesIn(state redislog.State) bool {
-	return state.Phase == s.state.Phase && epochOf(state, s.redis.Restarts()) == s.epoch
+	return state.Phase == s.state.Phase && logreader.EpochOf(state, s.redis.Restarts()) == s.epoch
 }
 
 // signals returns the events after which followers may have new records.
@@ -104,7 +90,7 @@ func (s *followedStream) skipToEnd(ctx context.Context) error {
 
 // restartAt empties the buffer, so that followers read everything up to last from the log.
 func (s *followedStream) restartAt(last evtid.ID, state redislog.State, restarts int64) {
-	s.state, s.epoch = state, epochOf(state, restarts)
+	s.state, s.epoch = state, logreader.EpochOf(state, restarts)
 	s.lastEntry, s.lastCommit = last.Entry(), state.Published.Entry()
 	switch {
 	case s.redis.NeedsRecovery(state):
