@@ -25,7 +25,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -81,7 +80,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	src := source{rt}
-	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, directory: bridge.DataDirectory(rt), reads: httpio.NewReadLimiter()}
+	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, directory: rt.DataDirectory(), reads: httpio.NewReadLimiter()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", c.serveIndex)
 	mux.Handle("GET /assets/", http.FileServerFS(files))

@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/testclock"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -59,7 +59,7 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: &level}))
 	}
-	ctx := bridge.WithReplayCheck(t.Context(), func(err error) { t.Errorf("evtlogtest: %v", err) })
+	ctx := entitylog.WithReplayCheck(t.Context(), func(err error) { t.Errorf("evtlogtest: %v", err) })
 	rt, err := runtime.Start(testclock.With(ctx, clock), cfg)
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -239,7 +238,7 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 	case i > 0 && precondition.IdempotencyKey != "":
 		precondition.IdempotencyKey += "\x00" + strconv.Itoa(i) // cannot collide: headers contain no NUL
 	}
-	id, duplicate, err = bridge.AppendPart(ctx, q.log, precondition, records, rest)
+	id, duplicate, err = runtime.Unstable{}.AppendPart(ctx, q.log, precondition, records, rest)
 	if precondition != q.precondition && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // report the key as the client sent it
 		err = fmt.Errorf("%w: %.100q; use a new idempotency key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/internal/codec/timearg"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -220,8 +219,7 @@ func (h *Handler) readPage(q *readRequest) (runtime.Page, error) {
 	if q.limit != 0 { // the client will probably not continue at the end of the page
 		return runtime.ReadPage(ctx, q.log, q.from.after)
 	}
-	page, err := bridge.ReadPageAndAhead(ctx, q.log, q.from.after)
-	return page.(runtime.Page), err
+	return runtime.Unstable{}.ReadPageAndAhead(ctx, q.log, q.from.after)
 }
 
 // serveLongPoll replies with the records after the offset as soon as there are some.

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -163,7 +162,7 @@ type ping struct {
 
 // refresh starts a ping of each tier, and returns the results of [backgroundReader.start].
 func (p *tierPings) refresh(rt *runtime.Runtime) (reads []<-chan struct{}) {
-	for tier, check := range bridge.Pings(rt) {
+	for tier, check := range rt.Pings() {
 		stored, _ := p.byTier.LoadOrStore(tier, &ping{})
 		last := stored.(*ping)
 		reads = append(reads, last.reads.start(func() bool {
@@ -176,7 +175,7 @@ func (p *tierPings) refresh(rt *runtime.Runtime) (reads []<-chan struct{}) {
 }
 
 func (p *tierPings) collect(s *samples, rt *runtime.Runtime) {
-	for tier := range bridge.Pings(rt) {
+	for tier := range rt.Pings() {
 		stored, ok := p.byTier.Load(tier)
 		if !ok {
 			continue

@@ -158,15 +158,6 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 	}
 }
 
-// serveLaggingGroups starts the actors that fetch trimmed records from the archive for all groups of the
-// stream, and that store the groups' positions. Without an archive it does nothing.
-func (s *Stream) serveLaggingGroups(ctx context.Context) error {
-	if s.archiver == nil {
-		return nil
-	}
-	return s.start(ctx, s.recovery.Spec(), s.archiver.CatchUp.Spec(), s.positions.Spec())
-}
-
 // start starts the actors that the consumer depends on and then the consumer, and registers it with
 // the runtime.
 func (c *Consumer) start(ctx context.Context, name string) error {
@@ -174,7 +165,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	if err := s.serveLaggingGroups(ctx); err != nil { // in case no writer runs
+	if err := s.Admin().ServeLaggingGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
 	defer s.activity.Touch() // a new group may need records from the archive

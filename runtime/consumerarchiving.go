@@ -51,7 +51,7 @@ func (a memberArchiving) Request(ctx context.Context) error {
 		return nil
 	}
 	if s.role == deadLetterRole { // the dead letters of a read-only stream may have no archiver yet
-		if err := s.start(ctx, s.archiver.Spec()); err != nil {
+		if err := s.actors.Start(ctx, s.archiver.Spec()); err != nil {
 			return err
 		}
 	}

@@ -6,29 +6,8 @@ import (
 	"slices"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/actors/deadlines"
-	"github.com/evtlog/evtlog/internal/engine/entitylog"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
-
-func (l *entityLog) CheckDeadlines() error {
-	if l.stream.hasExternalArchive() {
-		return configError("ExternalArchive", true, "entities with a Deadline need access to the archive; set Archive instead")
-	}
-	return nil
-}
-
-func (l *entityLog) StartScheduler(ctx context.Context, wake entitylog.Wake, maxActive int) error {
-	s := l.stream
-	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
-		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
-		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, MaxActive: maxActive,
-	})
-	if err != nil {
-		return err
-	}
-	s.scheduler.Store(scheduler)
-	return nil
-}
 
 // scheduledStreams returns the open streams whose entities have deadlines.
 func (rt *Runtime) scheduledStreams() []*Stream {
@@ -57,7 +36,7 @@ func (rt *Runtime) drainDeadlines(ctx context.Context) (ends []evtlog.ID, err er
 }
 
 func (s *Stream) drainDeadlines(ctx context.Context) (end evtlog.ID, err error) {
-	end, err = lastID(ctx, s.reader.ReadKey, "")
+	end, err = logreader.LastID(ctx, s.reader.ReadKey, "")
 	if err != nil {
 		return end, err
 	}

@@ -32,7 +32,6 @@ func (s *Stream) newDeadStream() *deadStream {
 	// group's delay.
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
 	log := s.rt.newStream(s.ended, cfg, s.node, s)
-	log.prefix = s.prefix + "dead/"
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
@@ -45,7 +44,7 @@ func (s *Stream) newDeadStream() *deadStream {
 // start starts the given actors, and those that every user of the dead-letter stream needs.
 func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 	tracker := &d.log.activity
-	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)
+	return d.log.actors.Start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)
 }
 
 // startWriter starts the actors that are needed to store, retry or drop dead letters.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 )
 
@@ -19,7 +18,7 @@ const openExpiryTimeout = 5 * time.Second
 func (s *Stream) newExpiryPolicy() *lifecycle.Policy {
 	opened := s.redis.Clock().Now()
 	return &lifecycle.Policy{
-		Stream: s.tiers(), Expire: s.cfg.Expire, Store: s.positions, Logger: s.rt.cfg.Logger, Directory: bridge.DataDirectory(s.rt),
+		Stream: s.tiers(), Expire: s.cfg.Expire, Store: s.positions, Logger: s.rt.cfg.Logger, Directory: s.rt.DataDirectory(),
 		WouldDelete: func(ctx context.Context) (bool, error) {
 			n, err := s.countBefore(ctx, opened.Add(-s.cfg.Expire), 1)
 			return n > 0, err

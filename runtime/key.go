@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 // Key appends and reads the records of one key within a stream, such as one match or one order. It
@@ -135,7 +136,7 @@ func (k *Key) Last(ctx context.Context) (evtlog.ID, error) {
 	if err != nil {
 		return evtlog.ID{}, err
 	}
-	return lastID(ctx, s.reader.ReadVisible, key)
+	return logreader.LastID(ctx, s.reader.ReadVisible, key)
 }
 
 // check returns an error if the key is invalid, or if the fields name another one.

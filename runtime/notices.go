@@ -45,7 +45,7 @@ func (s *observers) emit(e notice.Notice) {
 
 // withLogging returns an observer that logs each notice and passes it to next. It does not log the
 // three kinds of notices that the components log themselves.
-func withLogging(log *slog.Logger, host host, next notice.Observer) notice.Observer {
+func withLogging(log *slog.Logger, host UnstableHost, next notice.Observer) notice.Observer {
 	return func(e notice.Notice) {
 		switch e.(type) {
 		case notice.SecondWriter, notice.StateChanged, notice.Restarted:

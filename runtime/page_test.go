@@ -24,7 +24,7 @@ func TestReadAheadIncludesRecordsAppendedBetweenPages(t *testing.T) {
 	var after evtlog.ID
 	for page := (Page{}); !page.UpToDate; after = got[len(got)-1] {
 		want = append(want, appendOne(t, log))
-		page, err = readPageAndAhead(t.Context(), log, after)
+		page, err = Unstable{}.ReadPageAndAhead(t.Context(), log, after)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -76,9 +76,13 @@ func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 	return nil
 }
 
-// openAsStored implements bridge.OpenAsStored. It stores no settings even for a new stream, because
+// OpenAsStored is [Runtime.Open] for tools that do not know how the application configures the stream. Leave
+// Durability and IdempotencyWindow zero, because they come from the stream's stored [Settings].
+// ExternalArchive is set automatically if only another process has the archive.
+//
+// OpenAsStored never changes the stored settings. It stores none even for a new stream, because
 // the application's own writer would then be rejected.
-func (rt *Runtime) openAsStored(ctx context.Context, cfg StreamConfig) (*Stream, error) {
+func (rt *Runtime) OpenAsStored(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 	if cfg.Archive == nil && !cfg.ExternalArchive {
 		cfg.Archive = rt.cfg.Archive
 	}

@@ -139,7 +139,7 @@ func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*r
 		if err != nil {
 			return err
 		}
-		s, err := operation.OpenAsStored(ctx, rt, runtime.StreamConfig{Name: name})
+		s, err := rt.OpenAsStored(ctx, runtime.StreamConfig{Name: name})
 		if rejected, ok := errors.AsType[*evtlog.ConfigError](err); ok && rejected.Field == "Archive" {
 			return usageError(fmt.Errorf("cannot append to %s directly in Redis: the stream has commit durability; use --server or --data", name))
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -126,7 +126,7 @@ func TestBackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
 
 // volatileHost is the host of a Redis that ends with the process.
 type volatileHost struct {
-	bridge.Host[*runtime.Runtime, runtime.StreamConfig]
+	runtime.UnstableHost
 }
 
 func (volatileHost) LockStream(context.Context, evtlog.StreamName) (func(), error) {
@@ -139,20 +139,21 @@ func (volatileHost) Configure(_ context.Context, cfg runtime.StreamConfig) (runt
 	return cfg, nil
 }
 
-func (volatileHost) Ephemeral() bool { return true }
-func (volatileHost) Close() error    { return nil }
+func (volatileHost) Path() string                    { return "" }
+func (volatileHost) Snapshots() *snapshotstore.Store { return nil }
+func (volatileHost) Ephemeral() bool                 { return true }
+func (volatileHost) Close() error                    { return nil }
 
 func TestStopFailsIfItLosesThePositions(t *testing.T) {
 	w := newTestEnv(t)
 	first := w.start()
 	must(t, first.stream.Admin().Create(w.ctx)) // the settings are stored like positions
 	first.stop()
-	started, err := bridge.StartOnHost(w.ctx, runtime.Config{
+	rt, err := runtime.Unstable{}.StartOnHost(w.ctx, runtime.Config{
 		Redis: runtime.Redis{URL: w.url}, Logger: slog.New(slog.DiscardHandler),
 		Archive: &faultyArchive{Archive: w.store, rejects: name.Positions()},
 	}, volatileHost{})
 	must(t, err)
-	rt := started.(*runtime.Runtime)
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name})
 	must(t, err)

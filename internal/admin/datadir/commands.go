@@ -15,10 +15,10 @@ import (
 // StartTemporary starts a second runtime on the directory's Redis. Stopping that runtime leaves the directory open.
 func (d *Directory) StartTemporary(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
 	cfg.Redis = d.Redis()
-	return startRuntime(ctx, cfg, temporaryHost{d})
+	return runtime.Unstable{}.StartOnHost(ctx, cfg, temporaryHost{d})
 }
 
-// temporaryHost is the [bridge.Host] of a temporary runtime.
+// temporaryHost is the [runtime.UnstableHost] of a temporary runtime.
 type temporaryHost struct{ *Directory }
 
 func (temporaryHost) Temporary() bool       { return true }
@@ -30,14 +30,14 @@ func (temporaryHost) LockStream(context.Context, evtlog.StreamName) (func(), err
 	return func() {}, nil
 }
 
-// Temporary implements [bridge.Host].
+// Temporary implements [runtime.UnstableHost].
 func (d *Directory) Temporary() bool { return false }
 
 // OnDrain sets the function that ends the commands when the runtime stops. Call it before anything
 // can stop the runtime. drain must tolerate repeated and concurrent calls.
 func (d *Directory) OnDrain(drain func(context.Context)) { d.drain = drain }
 
-// Drain implements [bridge.Host].
+// Drain implements [runtime.UnstableHost].
 func (d *Directory) Drain(ctx context.Context) {
 	if d.drain != nil {
 		d.drain(ctx)
@@ -53,7 +53,7 @@ type streamLock struct {
 	released chan struct{}
 }
 
-// LockStream implements [bridge.Host].
+// LockStream implements [runtime.UnstableHost].
 func (d *Directory) LockStream(ctx context.Context, name evtlog.StreamName) (unlock func(), err error) {
 	return d.acquire(ctx, name, &streamLock{preempts: true})
 }

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/actors/recovery"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
@@ -31,7 +29,7 @@ func recoveryFaults(health runtime.Health) map[evtlog.StreamName]error {
 // checkUnlessWaiting calls checkStream, unless that would run a recovery or wait for one. For such a
 // stream, it reports what the stream is waiting for. fault is the stream's entry in recoveryFaults.
 func (s Subject) checkUnlessWaiting(ctx context.Context, stream *runtime.Stream, fault error, required bool) ([]Diagnosis, error) {
-	status, err := bridge.RecoveryStatus(ctx, stream)
+	status, err := stream.Admin().RecoveryStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +45,7 @@ func (s Subject) checkUnlessWaiting(ctx context.Context, stream *runtime.Stream,
 }
 
 // diagnoseRecovery evaluates a stream that is waiting, or whose archive has a fault.
-func diagnoseRecovery(name string, s recovery.Status) Diagnosis {
+func diagnoseRecovery(name string, s runtime.RecoveryStatus) Diagnosis {
 	check := "recovery " + name
 	switch {
 	case s.Reason == "":

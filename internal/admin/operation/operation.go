@@ -191,7 +191,7 @@ func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, suitable
 		return err
 	}
 	defer rt.Observe(sys.warnings.observerFor(cfg.Name))()
-	s, err := OpenAsStored(ctx, rt, cfg)
+	s, err := rt.OpenAsStored(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -6,15 +6,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/runtime"
 )
-
-// OpenAsStored opens a stream whose settings the caller does not know. See [bridge.OpenAsStored].
-func OpenAsStored(ctx context.Context, rt *runtime.Runtime, cfg runtime.StreamConfig) (*runtime.Stream, error) {
-	s, err := bridge.OpenAsStored(ctx, rt, cfg)
-	return s.(*runtime.Stream), err
-}
 
 // Configure changes the stored settings of a stream, and returns the resulting settings. See
 // [runtime.Admin.ChangeSettings].

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -93,7 +92,7 @@ func (sys *System) checkReadable(ctx context.Context, s *runtime.Stream) error {
 	if sys.StoresMatch {
 		return nil
 	}
-	status, err := bridge.RecoveryStatus(ctx, s)
+	status, err := s.Admin().RecoveryStatus(ctx)
 	switch {
 	case err != nil:
 		return err

@@ -1,6 +1,6 @@
-// Package entitylog defines the interface through which package runtime/entity uses a stream.
-// Package runtime implements it. The interface gives entities access to supervision, snapshots and
-// unarchived records, which the public API does not expose.
+// Package entitylog defines how package runtime/entity uses a stream. Entities need supervision, snapshots
+// and unarchived records, which the public API does not expose. Package runtime therefore hands out the
+// [Parts] of a stream, from which package entity builds a [Log].
 package entitylog
 
 import (
@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // SeqField is the record field that numbers a key's events from 1, so that a replay can detect
@@ -27,14 +26,8 @@ type Log interface {
 	ReplayCheck() func(error)
 	// Expire returns the age at which records are deleted, or zero if they never expire.
 	Expire() time.Duration
-	// Start starts the actor that routes calls to the entities, and registers stats as the source
-	// of their counters. It fails if the stream is read-only.
-	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 	// CheckDeadlines returns an [*evtlog.ConfigError] if this process cannot schedule deadlines.
 	CheckDeadlines() error
-	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
-	// maxActive is the limit of active entities.
-	StartScheduler(ctx context.Context, wake Wake, maxActive int) error
 
 	// Append appends records atomically if the key's newest record is still last. The records must
 	// contain the key field, and Append sets their IDs. After an error, the caller must not use them.

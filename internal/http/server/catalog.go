@@ -15,8 +15,6 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/backup"
-	"github.com/evtlog/evtlog/internal/admin/operation"
-	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -326,7 +324,7 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 			return nil, c.abort(ctx, stream, err)
 		}
 	}
-	if err := bridge.ServeLaggingGroups(ctx, stream); err != nil {
+	if err := stream.Admin().ServeLaggingGroups(ctx); err != nil {
 		return nil, c.abort(ctx, stream, err)
 	}
 	return stream, nil
@@ -334,7 +332,7 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 
 func (c *catalog) openHandle(ctx context.Context, settings Stream) (*runtime.Stream, error) {
 	if settings.ReadOnly && !c.isDeclared(settings.Name) { // a pattern can match both archived and unarchived streams
-		return operation.OpenAsStored(ctx, c.rt, settings.config(nil))
+		return c.rt.OpenAsStored(ctx, settings.config(nil))
 	}
 	return c.rt.Open(ctx, settings.config(nil))
 }

@@ -33,12 +33,6 @@ type Store struct {
 	fences map[evtlog.StreamName]fence
 }
 
-// Owner is implemented by a bridge.Host that can store snapshots on disk.
-type Owner interface {
-	// Snapshots returns nil if snapshots are stored in Redis.
-	Snapshots() *Store
-}
-
 // A fence rejects writes of snapshots that may contain erased, deleted or expired records of a
 // stream.
 type fence struct {

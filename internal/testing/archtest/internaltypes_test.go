@@ -33,6 +33,9 @@ func mayHideType(file, fault string) bool {
 	if strings.HasSuffix(fault, "is an alias") {
 		return path.Dir(file) == "." // ID and StreamName, of public packages
 	}
+	if file == "runtime/unstable.go" || strings.HasPrefix(fault, "UnstableHost ") {
+		return true // documented as being only for evtlog's own packages
+	}
 	// Only package runtime constructs the actors, so they are not part of the public API.
 	return strings.HasPrefix(file, "actors/")
 }

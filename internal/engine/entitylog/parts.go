@@ -1,0 +1,54 @@
+package entitylog
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
+)
+
+// Parts contains the parts of an open stream that its entities use. Do not modify the fields.
+type Parts struct {
+	Runtime Runtime
+	Name    evtlog.StreamName
+	// Commit is true if this process appends with Commit durability.
+	Commit bool
+	Expire time.Duration
+
+	Redis *redislog.Log
+	// Archive is nil if this process has no archive. ExternalArchive is true if only another process has one.
+	Archive         archive.Archive
+	ExternalArchive bool
+	Reader          *logreader.Reader
+	Waiters         *archivewait.Waiters
+	Copies          *staleness.Source
+	// Snapshots is nil if snapshots are stored in Redis.
+	Snapshots *snapshotstore.Store
+
+	// [Log] documents these fields.
+	Logger      *slog.Logger
+	Now         func() time.Time
+	ReplayCheck func(error)
+}
+
+// Runtime starts and reaches the actors of a stream. Package runtime implements it.
+type Runtime interface {
+	// Start starts the actor that routes calls to the entities, and registers stats as the source
+	// of their counters. It fails if the stream is read-only.
+	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
+	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
+	// maxActive is the limit of active entities.
+	StartScheduler(ctx context.Context, wake Wake, maxActive int) error
+	// AppendAtomic submits an atomic append. With Commit durability, it also waits for the archive.
+	AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error)
+	// OtherStream returns the parts of any stream that is open in the same runtime, or nil.
+	OtherStream(name evtlog.StreamName) *Parts
+}

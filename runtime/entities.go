@@ -1,0 +1,94 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/deadlines"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// EntityStats contains the counters of a stream's entities in this process. See package entity.
+type EntityStats struct {
+	// Active is the number of keys whose entity is in memory. Waiting is the number of calls in
+	// progress.
+	Active, Waiting int
+	// Accepted counts the calls that were queued, and Overloaded counts the calls that were
+	// rejected with [evtlog.ErrOverloaded].
+	Accepted, Overloaded int64
+	// Blocked is the number of keys that reject calls because a command has been running for more
+	// than five seconds.
+	Blocked int
+	// Deadlines is the approximate number of pending deadlines. Overdue counts those that are at
+	// least five seconds late, or whose entity keeps failing. Both cover the whole stream, and are
+	// zero while another process is firing its deadlines.
+	Deadlines, Overdue int
+}
+
+// Entities returns the counters of the stream's entities. ok is false until entity.Start has started them.
+func (a Admin) Entities() (stats EntityStats, ok bool) {
+	read := a.stream.entityStats.Load()
+	if read == nil {
+		return EntityStats{}, false
+	}
+	own := (*read)()
+	stats = EntityStats{Active: own.Active, Waiting: own.Waiting, Accepted: own.Accepted, Overloaded: own.Overloaded, Blocked: own.Blocked}
+	if scheduler := a.stream.scheduler.Load(); scheduler != nil {
+		stats.Deadlines, stats.Overdue = scheduler.Counts()
+	}
+	return stats, true
+}
+
+// newEntityParts collects what package entity needs from the stream.
+func (s *Stream) newEntityParts() *entitylog.Parts {
+	return &entitylog.Parts{
+		Runtime: entityRuntime{s}, Name: s.name, Commit: s.cfg.Durability == Commit, Expire: s.cfg.Expire,
+		Redis: s.redis, Archive: s.archive, ExternalArchive: s.archive == nil && s.recovery.IsArchived(),
+		Reader: s.reader, Waiters: s.waiters, Copies: &s.rt.copies, Snapshots: s.rt.snapshotStore(),
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, ReplayCheck: s.rt.failTest,
+	}
+}
+
+// entityRuntime implements [entitylog.Runtime], which documents its methods.
+type entityRuntime struct{ stream *Stream }
+
+func (e entityRuntime) Start(ctx context.Context, spec supervise.Spec, stats func() entitylog.Stats) (*supervise.Component, error) {
+	if err := e.stream.checkWritable("write to"); err != nil {
+		return nil, err
+	}
+	started, err := e.stream.node.Start(ctx, spec)
+	if err != nil {
+		return nil, errors.Join(err, supervise.Abort(ctx, started...))
+	}
+	e.stream.entityStats.Store(&stats)
+	return started[0], nil
+}
+
+func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, maxActive int) error {
+	s := e.stream
+	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
+		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, MaxActive: maxActive,
+	})
+	if err != nil {
+		return err
+	}
+	s.scheduler.Store(scheduler)
+	return nil
+}
+
+func (e entityRuntime) AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error) {
+	result, err := e.stream.sendAtomic(ctx, a)
+	return result.ID, result.Duplicate, err
+}
+
+func (e entityRuntime) OtherStream(name evtlog.StreamName) *entitylog.Parts {
+	other := e.stream.rt.Stream(name)
+	if other == nil {
+		return nil
+	}
+	return other.entityParts()
+}
