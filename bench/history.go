@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -163,7 +164,7 @@ func (h *longHistory) upload(ctx context.Context, age time.Duration) error {
 	if h.bucket == nil {
 		return nil
 	}
-	store, err := history.New(h.file, history.Config{Bucket: h.bucket.directURL(), Local: age})
+	store, err := history.New(h.file, history.Config{Bucket: h.bucket.directURL(), S3: s3.Open, Local: age})
 	if err != nil {
 		return err
 	}
@@ -172,7 +173,7 @@ func (h *longHistory) upload(ctx context.Context, age time.Duration) error {
 
 // openUncached opens the file and the bucket as an archive with an empty cache.
 func (h *longHistory) openUncached() (archive.Archive, error) {
-	return history.New(h.file, history.Config{Bucket: h.bucket.url()})
+	return history.New(h.file, history.Config{Bucket: h.bucket.url(), S3: s3.Open})
 }
 
 // withReader opens the history stream read-only in a new runtime, and passes the stream to f.

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -97,9 +98,9 @@ func checkCount(got, want int, err error) error {
 // bucket. The S3 server runs in this process.
 func runColdWindow(ctx context.Context, e *env) ([]Row, error) {
 	const stream, windows = "bench/cold", 10
-	s3, local, records := s3test.Start(), archivetest.NewMemory(), e.scale(coldWindowEvents)
-	defer s3.Close()
-	cfg := history.Config{Bucket: s3.URL, Local: time.Nanosecond}
+	remote, local, records := s3test.Start(), archivetest.NewMemory(), e.scale(coldWindowEvents)
+	defer remote.Close()
+	cfg := history.Config{Bucket: remote.URL, S3: s3.Open, Local: time.Nanosecond}
 	all := recordsFrom(1, records)
 	for i := range all {
 		all[i].Fields = keyedGameEvent(i)
@@ -129,11 +130,11 @@ func runColdWindow(ctx context.Context, e *env) ([]Row, error) {
 	var requests []float64
 	for range windows {
 		from := 1 + rand.IntN(records-windowRecords)
-		before := s3.Requests.Load()
+		before := remote.Requests.Load()
 		if err := read(archive.Range{After: recordID(from), To: recordID(from + windowRecords)}, windowRecords); err != nil {
 			return nil, err
 		}
-		requests = append(requests, float64(s3.Requests.Load()-before))
+		requests = append(requests, float64(remote.Requests.Load()-before))
 	}
 	window := Row{Name: "cold-window", Unit: "requests", Product: median(requests), Note: "100 records in the bucket, nothing cached"}
 	return []Row{window.withResult(window.Product, atMost(3))}, nil

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -186,6 +187,23 @@ func TestReadmeProgram(t *testing.T) {
 	}
 	if got := printedBy(t, cmd); got != want || want == "" {
 		t.Errorf("the runs have printed\n%swant\n%s", got, want)
+	}
+}
+
+func TestReadmeProgramLinksFewModules(t *testing.T) {
+	t.Parallel()
+	const maxModules = 46
+	program := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(program, []byte(loadReadme(t).program), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	// These are the dep lines of "go version -m", including evtlog itself, but nothing is compiled.
+	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", program)
+	cmd.Stderr = t.Output()
+	printed := printedBy(t, cmd)
+	modules := slices.Compact(slices.Sorted(strings.FieldsSeq(printed)))
+	if len(modules) == 0 || len(modules) > maxModules || strings.Contains(printed, "minio") {
+		t.Errorf("the program links %d modules, want at most %d and no S3 client: %v", len(modules), maxModules, modules)
 	}
 }
 

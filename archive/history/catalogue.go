@@ -19,14 +19,14 @@ import (
 // A listedSegment is a segment (one Parquet file) as it appears in a bucket listing. Its name
 // reveals that it starts after the ID prev, but only its footer tells where it ends.
 type listedSegment struct {
-	objectstore.Object
+	archive.Object
 	prev evtid.ID
 }
 
 // An openSegment is a segment whose footer has been read. An empty ETag means that the segment has
 // not been written yet.
 type openSegment struct {
-	objectstore.Object
+	archive.Object
 	*segment.File
 }
 
@@ -88,7 +88,7 @@ func (a *Archive) openCached(ctx context.Context, f archive.Floor, o listedSegme
 }
 
 // rangeReader returns a function that downloads byte ranges of o.
-func (a *Archive) rangeReader(ctx context.Context, o objectstore.Object) func(offset, n int64) ([]byte, error) {
+func (a *Archive) rangeReader(ctx context.Context, o archive.Object) func(offset, n int64) ([]byte, error) {
 	return func(offset, n int64) ([]byte, error) {
 		if n == 0 {
 			return nil, nil
@@ -156,7 +156,7 @@ func missingSegmentError(stream evtlog.StreamName, after, to evtid.ID) error {
 	return &evtlog.UnreachableError{Stream: stream, After: after, To: to, Reason: tier.ReasonMissingObject}
 }
 
-// put writes records as the new content of s. It fails with objectstore.ErrChanged if the object
+// put writes records as the new content of s. It fails with archive.ErrObjectChanged if the object
 // has changed since it was opened.
 func (a *Archive) put(ctx context.Context, s openSegment, records []evtlog.Record) error {
 	if !a.probePassed.Load() {

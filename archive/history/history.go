@@ -31,6 +31,8 @@ type Config struct {
 	// Credentials come from the environment, the AWS profile, a web identity, or the container's or
 	// instance's role. The S3 server must support conditional writes.
 	Bucket string
+	// S3 is required if Bucket is an s3:// URL. Set it to [github.com/evtlog/evtlog/archive/s3.Open].
+	S3 archive.S3Opener
 	// UploadEvery is the interval at which the runtime uploads each stream. Zero means 10 minutes.
 	// The first records of a new stream are uploaded immediately.
 	UploadEvery time.Duration
@@ -69,7 +71,7 @@ type local = archive.Archive
 type Archive struct {
 	local
 	cfg          Config
-	store        objectstore.Store
+	store        archive.ObjectStore
 	segmentBytes int
 	// isKnownBucket is true if New received a [tier.KnownBucket].
 	isKnownBucket bool
@@ -79,7 +81,7 @@ type Archive struct {
 	probePassed atomic.Bool
 	// The caches need no invalidation, even if another process erases or expires records, because
 	// they are keyed by object version and every read lists the current versions.
-	footers *cache[objectstore.Object, *segment.File]
+	footers *cache[archive.Object, *segment.File]
 	stripes *cache[stripeKey, []evtlog.Record]
 	// decodingBudget limits the number of bytes that readers decode concurrently.
 	decodingBudget *semaphore.Weighted
@@ -100,7 +102,7 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 	if cfg.UploadEvery < 0 || cfg.Local < 0 {
 		return nil, fmt.Errorf("invalid history configuration: UploadEvery (%s) and Local (%s) must not be negative", cfg.UploadEvery, cfg.Local)
 	}
-	store, err := objectstore.Open(cfg.Bucket)
+	store, err := objectstore.Open(cfg.Bucket, cfg.S3)
 	if err != nil {
 		return nil, fmt.Errorf("invalid bucket: %w", err)
 	}
@@ -119,7 +121,7 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 		segmentBytes:   int(min(segmentBytes, memory/segmentShare)),
 		isKnownBucket:  isKnownBucket,
 		uploadSlots:    make(chan struct{}, uploads),
-		footers:        newCache[objectstore.Object, *segment.File](footerCacheBytes),
+		footers:        newCache[archive.Object, *segment.File](footerCacheBytes),
 		stripes:        newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
 		decodingBudget: semaphore.NewWeighted(decodingBytes),
 	}, nil
@@ -156,7 +158,7 @@ func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f fun
 			return err
 		}
 		sameFloor := now.Deleted == before.Deleted && now.Dropped == before.Dropped && now.Owner == before.Owner
-		if failure != nil && sameFloor && !errors.Is(failure, objectstore.ErrChanged) {
+		if failure != nil && sameFloor && !errors.Is(failure, archive.ErrObjectChanged) {
 			return failure
 		}
 		before = now
@@ -186,7 +188,7 @@ func (a *Archive) chooseOwner(ctx context.Context, stream evtlog.StreamName) err
 	if err := a.Drop(ctx, stream, archive.Floor{Owner: rand.Uint64()}); err != nil {
 		return err
 	}
-	return objectstore.ErrChanged
+	return archive.ErrObjectChanged
 }
 
 // checkOwner returns an error if the segment was written by another archive. Record IDs cannot

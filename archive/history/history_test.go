@@ -19,9 +19,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/runtime"
@@ -63,7 +63,7 @@ func newFixture(t *testing.T) *fixture {
 
 // newArchive returns a new Archive on the same bucket, as another process would open it.
 func (w *fixture) newArchive(local archive.Archive) *Archive {
-	a := must(New(local, Config{Bucket: w.s3.URL, UploadEvery: time.Hour}))
+	a := must(New(local, Config{Bucket: w.s3.URL, S3: s3.Open, UploadEvery: time.Hour}))
 	a.segmentBytes = 6000
 	return a
 }
@@ -240,16 +240,16 @@ func TestConcurrentUploadsAndErasuresLoseNothing(t *testing.T) {
 }
 
 // crashingStore performs each write but reports a failure.
-type crashingStore struct{ objectstore.Store }
+type crashingStore struct{ archive.ObjectStore }
 
 var errCrash = errors.New("crash")
 
-func (c crashingStore) Put(ctx context.Context, o objectstore.Object, data []byte) error {
-	return errors.Join(errCrash, c.Store.Put(ctx, o, data))
+func (c crashingStore) Put(ctx context.Context, o archive.Object, data []byte) error {
+	return errors.Join(errCrash, c.ObjectStore.Put(ctx, o, data))
 }
 
 func (c crashingStore) Delete(ctx context.Context, name string) error {
-	return errors.Join(errCrash, c.Store.Delete(ctx, name))
+	return errors.Join(errCrash, c.ObjectStore.Delete(ctx, name))
 }
 
 func TestOperationsResumeAfterCrashAtEachWrite(t *testing.T) {

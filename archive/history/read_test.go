@@ -15,7 +15,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -24,30 +23,30 @@ import (
 
 // meter counts the requests to a store.
 type meter struct {
-	objectstore.Store
+	archive.ObjectStore
 	lists, gets, bytes atomic.Int64
 	// before is called before each Get, unless it is nil.
-	before func(ctx context.Context, o objectstore.Object)
+	before func(ctx context.Context, o archive.Object)
 }
 
-func (m *meter) List(ctx context.Context, folder, after string, limit int) ([]objectstore.Object, error) {
+func (m *meter) List(ctx context.Context, folder, after string, limit int) ([]archive.Object, error) {
 	m.lists.Add(1)
-	return m.Store.List(ctx, folder, after, limit)
+	return m.ObjectStore.List(ctx, folder, after, limit)
 }
 
-func (m *meter) Get(ctx context.Context, o objectstore.Object, offset, n int64) ([]byte, error) {
+func (m *meter) Get(ctx context.Context, o archive.Object, offset, n int64) ([]byte, error) {
 	m.gets.Add(1)
 	m.bytes.Add(n)
 	if m.before != nil {
 		m.before(ctx, o)
 	}
-	return m.Store.Get(ctx, o, offset, n)
+	return m.ObjectStore.Get(ctx, o, offset, n)
 }
 
 // measure switches to an Archive with empty caches, and returns a meter of its requests.
 func (w *fixture) measure() *meter {
 	w.Archive = w.newArchive(w.local)
-	m := &meter{Store: w.store}
+	m := &meter{ObjectStore: w.store}
 	w.store = m
 	return m
 }
@@ -217,7 +216,7 @@ func TestReadByKeySharesListingsAndFetchesConcurrently(t *testing.T) {
 		waiting[o.Name] = true
 	}
 	held := len(waiting)
-	m.before = func(ctx context.Context, o objectstore.Object) {
+	m.before = func(ctx context.Context, o archive.Object) {
 		mu.Lock()
 		holds := waiting[o.Name]
 		delete(waiting, o.Name)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -344,7 +345,7 @@ func TestDeleteRejectsTheWrongBucket(t *testing.T) {
 	check(other.Upload(s.ctx, stream))
 	deleteWith := func(bucket string) error {
 		check(s.orders.Close(s.ctx))
-		store := must(New(s.local, Config{Bucket: bucket}))
+		store := must(New(s.local, Config{Bucket: bucket, S3: s3.Open}))
 		return must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: store, ReadOnly: true})).Delete(s.ctx)
 	}
 	s.openStream()

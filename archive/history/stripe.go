@@ -10,7 +10,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 )
 
@@ -42,7 +41,7 @@ type stripePart struct {
 // A stripeKey is the cache key for a stripe's records with one record key, or for all its records
 // if key is empty.
 type stripeKey struct {
-	object objectstore.Object
+	object archive.Object
 	stripe int
 	key    string
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -73,7 +74,7 @@ func TestUnreachableRecordIsNeverSkipped(t *testing.T) {
 		"no bucket":                  {75, func(s *system) archive.Archive { return s.local }},
 		"no archive":                 {75, func(*system) archive.Archive { return nil }},
 		"an empty prefix": {75, func(s *system) archive.Archive {
-			return must(New(s.local, Config{Bucket: strings.Replace(s.s3.URL, "?", "/wrong?", 1)}))
+			return must(New(s.local, Config{Bucket: strings.Replace(s.s3.URL, "?", "/wrong?", 1), S3: s3.Open}))
 		}},
 		"another archive's bucket": {75, func(s *system) archive.Archive {
 			other := &fixture{t: s.t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: s.t.TempDir()}))}

@@ -10,7 +10,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -161,7 +160,7 @@ func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s openSe
 	var records []evtlog.Record
 	if s.Closed {
 		footer := segment.Footer{Prev: s.Last, Last: s.Last, Owner: f.Owner}
-		s = openSegment{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: footer}}
+		s = openSegment{archive.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: footer}}
 	} else {
 		records, err = s.Read(segment.Query{After: f.Deleted, To: evtid.Max})
 		if err != nil {
@@ -257,7 +256,7 @@ func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s open
 		return err
 	}
 	if end == evtid.Max {
-		return objectstore.ErrChanged // uploadThrough has just seen a newer segment
+		return archive.ErrObjectChanged // uploadThrough has just seen a newer segment
 	}
 	return a.extend(ctx, stream, s, f, end)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
@@ -96,7 +97,7 @@ func (f *fileFlags) checkDirectory(ctx context.Context, purpose datadir.Purpose)
 	if f.data == "" {
 		return nil
 	}
-	d, err := datadir.Open(ctx, datadir.Dir(f.data), datadir.Options{Purpose: purpose})
+	d, err := datadir.Open(ctx, datadir.Dir(f.data), datadir.Options{Purpose: purpose, History: bucketConfig("")})
 	if errors.Is(err, archive.ErrCorrupt) {
 		return nil
 	}
@@ -192,7 +193,7 @@ func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, erro
 
 // verifyHistory verifies the bucket of a data directory.
 func verifyHistory(ctx context.Context, dir datadir.Dir) error {
-	d, err := datadir.Open(ctx, dir, datadir.Options{Purpose: datadir.Read})
+	d, err := datadir.Open(ctx, dir, datadir.Options{Purpose: datadir.Read, History: bucketConfig("")})
 	if err != nil {
 		return err
 	}
@@ -201,7 +202,7 @@ func verifyHistory(ctx context.Context, dir datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	store := backup.Store{Archive: d.File(), Bucket: d.Bucket()}
+	store := backup.Store{Archive: d.File(), Bucket: d.Bucket(), S3: s3.Open}
 	for _, stream := range withoutPositions(streams) {
 		tier.Progress(ctx, fmt.Sprintf("verifying the objects of %s", stream.Name))
 		if err := store.VerifyBucket(ctx, stream.Name); err != nil {

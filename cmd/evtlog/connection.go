@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/http/httpclient"
@@ -253,8 +254,7 @@ func (f *archiveFlags) addDataFlag(cmd *cobra.Command) {
 		}
 		url := cmd.Flag("redis").Value.String()
 		log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-		f.data.opts = datadir.Options{Purpose: datadir.Read, DefaultRedis: url, Logger: log}
-		f.data.opts.History.Bucket = f.bucket
+		f.data.opts = datadir.Options{Purpose: datadir.Read, DefaultRedis: url, History: bucketConfig(f.bucket), Logger: log}
 		if cmd.Flags().Changed("redis") {
 			f.data.opts.Redis = url
 		}
@@ -343,7 +343,7 @@ func (f *archiveFlags) withBucket(local archive.Archive) (archive.Archive, error
 	if _, err := os.Stat(f.bucket); err != nil && !strings.Contains(f.bucket, "://") {
 		return nil, fmt.Errorf("--bucket: %w", err)
 	}
-	store, err := history.New(local, history.Config{Bucket: f.bucket})
+	store, err := history.New(local, bucketConfig(f.bucket))
 	if err != nil {
 		return nil, usageError(fmt.Errorf("--bucket: %w", errors.Unwrap(err)))
 	}
@@ -409,4 +409,9 @@ func (f *archiveFlags) streams(ctx context.Context) ([]archive.Stream, error) {
 // withoutPositions filters out the internal streams in which an archive stores group positions.
 func withoutPositions(streams []archive.Stream) []archive.Stream {
 	return slices.DeleteFunc(slices.Clone(streams), func(s archive.Stream) bool { return s.Name.IsInternal() })
+}
+
+// bucketConfig enables S3 for a bucket. With a data directory, an empty location selects the saved bucket.
+func bucketConfig(location string) history.Config {
+	return history.Config{Bucket: location, S3: s3.Open}
 }

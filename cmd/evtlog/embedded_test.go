@@ -15,10 +15,13 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/http/server"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
@@ -270,4 +273,45 @@ func TestOwnerRunsWithoutItsSocket(t *testing.T) {
 			wantNumbers(t, 2, "--data", dir)
 		})
 	}
+}
+
+func TestDataDirectoryWithItsBucketInS3(t *testing.T) {
+	t.Parallel()
+	ctx, dir, remote := wait.Context(t), t.TempDir(), s3test.Start()
+	t.Cleanup(remote.Close)
+	cfg := runtime.Config{Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	d, err := datadir.Open(ctx, datadir.Dir(dir), datadir.Options{Purpose: datadir.Serve, History: bucketConfig(remote.URL)})
+	noError(t, err)
+	rt, err := d.Start(ctx, cfg)
+	noError(t, err)
+	noError(t, rt.Stop(ctx))
+
+	if _, err := embedded.Start(ctx, dir, cfg); err == nil || !strings.Contains(err.Error(), "S3: s3.Open") {
+		t.Fatalf("a program without S3 got %v, want the line to add", err)
+	}
+	cfg.S3 = s3.Open
+	rt, err = embedded.Start(ctx, dir, cfg)
+	noError(t, err)
+	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	orders := openOrders(t, rt)
+	_, err = orders.Append(ctx, evtlog.F(evtlog.DataField, "0"))
+	noError(t, err)
+	noError(t, orders.Admin().Archive().(*history.Archive).Upload(ctx, orders.Name()))
+
+	o := operator{t, []string{"--data", dir}}
+	backUpAndCheck := func() {
+		o.run("backup --to "+filepath.Join(t.TempDir(), "backup"), true, "")
+		if _, out, _ := cli(t, "", "doctor", "--data", dir); !strings.Contains(out, "s3://") || strings.Contains(out, "s3.Open") {
+			t.Errorf("doctor has not checked the bucket: %s", out)
+		}
+	}
+	backUpAndCheck() // through the program's admin socket
+	noError(t, rt.Stop(ctx))
+	backUpAndCheck()
+	for _, line := range []string{"archive verify", "archive repair --yes", "archive compact --yes"} {
+		o.run(line, true, "")
+	}
+	restored := t.TempDir()
+	wantExit(t, exitOK, "", "", "restore", "--from", dir, "--data", restored, "--yes")
+	wantNumbers(t, 1, "--data", restored)
 }

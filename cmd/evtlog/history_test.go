@@ -55,7 +55,7 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	}
 	emptyArchive(t, file)
 	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q, bucket: %q, upload_every: 100ms, local: 1ms}", file, s3.URL))
-	store, _ := history.New(nil, history.Config{Bucket: s3.URL})
+	store, _ := history.New(nil, bucketConfig(s3.URL))
 	wait.For(t, "the upload", func() bool { streams, _ := store.Streams(t.Context()); return len(streams) > 0 })
 	stop()
 

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
@@ -51,7 +52,7 @@ You can safely interrupt the command and run it again.`,
 				return err
 			}
 			defer func() { _ = release() }()
-			r := &backup.Repair{Bucket: target.bucket, Backup: source.source, DryRun: !yes}
+			r := &backup.Repair{Bucket: target.bucket, S3: s3.Open, Backup: source.source, DryRun: !yes}
 			err = a.withProgress(cmd.Context(), func(ctx context.Context) error { return a.repair(ctx, r, &target) })
 			if errors.Is(err, backup.ErrBucketNeeded) {
 				err = usageError(withRemedy(err, "pass the --bucket that your programs use"))
@@ -81,8 +82,7 @@ func (a *app) repair(ctx context.Context, r *backup.Repair, target *archiveFlags
 		r.RedisURL = func() (string, error) { return a.redisURL, nil }
 		return r.File(ctx, target.path)
 	}
-	opts := datadir.Options{Purpose: purposeOf(!r.DryRun), DefaultRedis: a.redisURL}
-	opts.History.Bucket = target.bucket
+	opts := datadir.Options{Purpose: purposeOf(!r.DryRun), DefaultRedis: a.redisURL, History: bucketConfig(target.bucket)}
 	r.RedisURL = func() (string, error) { return dir.RedisURL(opts) }
 	var err error
 	r.Bucket, err = datadir.CheckRepair(ctx, dir, opts)

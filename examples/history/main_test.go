@@ -12,9 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/testing/exampletest"
@@ -50,9 +52,9 @@ func TestLongSeaweedFSThreeNodesAndDuckDB(t *testing.T) {
 
 	// DuckDB would download its extension for S3, so it gets a copy of the objects.
 	dir := t.TempDir()
-	from, to := must(objectstore.Open(bucket)), must(objectstore.Open(dir))
+	from, to := must(objectstore.Open(bucket, s3.Open)), must(objectstore.Open(dir, s3.Open))
 	for _, o := range must(from.List(t.Context(), "", "", 1000)) {
-		must(0, to.Put(t.Context(), objectstore.Object{Name: o.Name}, must(from.Get(t.Context(), o, 0, o.Size))))
+		must(0, to.Put(t.Context(), archive.Object{Name: o.Name}, must(from.Get(t.Context(), o, 0, o.Size))))
 	}
 	page := regexp.MustCompile("(?s)```sql\n(SELECT.*?);").FindSubmatch(must(os.ReadFile("../../docs/operate/history.md")))
 	for query, want := range map[string]string{
@@ -67,7 +69,7 @@ func TestLongSeaweedFSThreeNodesAndDuckDB(t *testing.T) {
 	}
 
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-	if err := must(history.New(nil, history.Config{Bucket: bucket})).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "check the credentials") {
+	if err := must(history.New(nil, history.Config{Bucket: bucket, S3: s3.Open})).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "check the credentials") {
 		t.Errorf("with a wrong secret: %v", err)
 	}
 }
@@ -89,7 +91,7 @@ func startSeaweedFS(t *testing.T) string {
 	}
 	t.Cleanup(func() { cmd.Wait() })
 	url := "s3://events/prod?region=us-east-1&endpoint=http://127.0.0.1:" + port
-	store := must(objectstore.Open(url))
+	store := must(objectstore.Open(url, s3.Open))
 	wait.For(t, "SeaweedFS", func() bool { return objectstore.Probe(t.Context(), store) == nil })
 	return url
 }
@@ -107,7 +109,7 @@ func threeNodes(t *testing.T, bucket string) *history.Archive {
 	wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })
 	cluster := must(client.New(client.Config{Cluster: "test", Addresses: peers}))
 	t.Cleanup(func() { cluster.Close() })
-	return must(history.New(cluster, history.Config{Bucket: bucket, Local: time.Nanosecond}))
+	return must(history.New(cluster, history.Config{Bucket: bucket, S3: s3.Open, Local: time.Nanosecond}))
 }
 
 // runStep runs a step of the example on an empty Redis.

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive/archivefile"
 	tier "github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
@@ -35,7 +36,7 @@ const (
 // withBucket adds the bucket to an archive. evtlog reports no loss in a range that has moved to the
 // bucket, so the main stream stays in the archive for longer than any outage lasts.
 func withBucket(store archive.Archive, bucket, stream string) (archive.Archive, error) {
-	cfg := tier.Config{Bucket: bucket, UploadEvery: 2 * time.Second, Local: 3 * time.Second}
+	cfg := tier.Config{Bucket: bucket, S3: s3.Open, UploadEvery: 2 * time.Second, Local: 3 * time.Second}
 	switch stream {
 	case "":
 		cfg.Local = 30 * time.Second
@@ -154,7 +155,7 @@ func (s *system) floor(ctx context.Context, stream string) (deleted, dropped id,
 
 // bucketRecords returns the rows of all objects of a stream, as a query over its folder sees them.
 func bucketRecords(ctx context.Context, bucket, stream string) (all []record, err error) {
-	store, err := objectstore.Open(bucket)
+	store, err := objectstore.Open(bucket, s3.Open)
 	if err != nil {
 		return nil, err
 	}

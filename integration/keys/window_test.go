@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -132,9 +133,9 @@ func TestBacklogOfAnOutageIsArchivedWhileRedisIsFull(t *testing.T) {
 // An erasure moves even the newest records to the bucket.
 func TestOnlyAppendsWithAnIdempotencyKeyNeedTheBucketAfterAnErasure(t *testing.T) {
 	t.Parallel()
-	ctx, local, s3 := wait.Context(t), archivetest.NewMemory(), s3test.Start()
-	t.Cleanup(s3.Close)
-	store, err := history.New(local, history.Config{Bucket: s3.URL})
+	ctx, local, remote := wait.Context(t), archivetest.NewMemory(), s3test.Start()
+	t.Cleanup(remote.Close)
+	store, err := history.New(local, history.Config{Bucket: remote.URL, S3: s3.Open})
 	check(t, err)
 	cfg := archivedIn(store)
 	cfg.Durability = runtime.Commit
@@ -145,8 +146,8 @@ func TestOnlyAppendsWithAnIdempotencyKeyNeedTheBucketAfterAnErasure(t *testing.T
 	check(t, err)
 	check(t, s.Close(ctx))
 
-	s3.Fail(s3test.Denied)
-	cfg.Archive, err = history.New(local, history.Config{Bucket: s3.URL})
+	remote.Fail(s3test.Denied)
+	cfg.Archive, err = history.New(local, history.Config{Bucket: remote.URL, S3: s3.Open})
 	check(t, err)
 	srv := redistest.Start(t)
 	s = open(t, srv.URL(), cfg)
@@ -160,7 +161,7 @@ func TestOnlyAppendsWithAnIdempotencyKeyNeedTheBucketAfterAnErasure(t *testing.T
 		srv.Do("HDEL", redislog.EpochKey(name), "server") // as after a restart of Redis that loses nothing
 	}
 
-	s3.Fail(nil)
+	remote.Fail(nil)
 	plain.wantDuplicate(t, s, "in the bucket", inBucket)
 	plain.first(t, s, "another")
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -112,7 +113,7 @@ func appendToCluster(ctx context.Context, redisURL string, addresses []string, b
 	}
 	defer nodes.Close() // must run after rt.Stop
 
-	store, err := history.New(nodes, history.Config{Bucket: bucket}) // "s3://events/prod"
+	store, err := history.New(nodes, history.Config{Bucket: bucket, S3: s3.Open}) // "s3://events/prod"
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -20,7 +21,7 @@ func TestHistoryUploadsToBucket(t *testing.T) {
 	ctx, redisURL, bucketURL := wait.Context(t), redistest.Start(t).URL(), t.TempDir()
 	nodes := evtlogtest.NewArchive()
 
-	store, err := history.New(nodes, history.Config{Bucket: bucketURL})
+	store, err := history.New(nodes, history.Config{Bucket: bucketURL, S3: s3.Open})
 	if err != nil {
 		log.Fatal(err)
 	}

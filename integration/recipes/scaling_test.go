@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -46,7 +47,7 @@ func runOnCluster(ctx context.Context, redisURL string, addresses []string, buck
 	}
 	defer nodes.Close()
 
-	store, err := history.New(nodes, history.Config{Bucket: bucket})
+	store, err := history.New(nodes, history.Config{Bucket: bucket, S3: s3.Open})
 	if err != nil {
 		return err
 	}

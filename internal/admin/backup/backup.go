@@ -62,6 +62,8 @@ var ErrLacksRecords = errors.New("the backup may be missing acknowledged records
 type Contents struct {
 	// Bucket is an s3:// URL, an existing directory, or "" for no bucket.
 	Bucket string
+	// S3 is required if the bucket is in S3.
+	S3 archive.S3Opener
 	// Omit selects the streams to leave out, with their dead letters and positions. nil omits none.
 	Omit func(evtlog.StreamName) bool
 	// Warnings contains one sentence for each reason why acknowledged records may be missing.
@@ -81,7 +83,7 @@ func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Con
 	}
 	out := tar.NewWriter(w)
 	if bucket := contents.Bucket; bucket != "" {
-		if err := writeBucket(ctx, out, bucket, export); err != nil {
+		if err := writeBucket(ctx, out, contents, export); err != nil {
 			return fmt.Errorf("cannot copy bucket %s: %w", bucket, err)
 		}
 	}
@@ -94,8 +96,8 @@ func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Con
 	return out.Close()
 }
 
-func writeBucket(ctx context.Context, out *tar.Writer, bucket string, export *filestore.Export) error {
-	b, err := openBucket(bucket)
+func writeBucket(ctx context.Context, out *tar.Writer, contents Contents, export *filestore.Export) error {
+	b, err := openBucket(contents.Bucket, contents.S3)
 	if err != nil {
 		return err
 	}

@@ -180,11 +180,11 @@ func (c *streamCopy) copyObjects(ctx context.Context) error {
 	if len(c.missing) == 0 || c.dst.dryRun {
 		return nil
 	}
-	from, err := openBucket(c.src.Bucket)
+	from, err := openBucket(c.src.Bucket, c.src.S3)
 	if err != nil {
 		return err
 	}
-	to, err := openBucket(c.dst.Bucket)
+	to, err := openBucket(c.dst.Bucket, c.dst.S3)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (c *streamCopy) copyObjects(ctx context.Context) error {
 		if err := verifySegment(s.Name, data); err != nil {
 			return fmt.Errorf("bucket %s: %w", c.src.Bucket, err)
 		}
-		if err := to.Put(ctx, objectstore.Object{Name: s.Name}, data); err != nil {
+		if err := to.Put(ctx, archive.Object{Name: s.Name}, data); err != nil {
 			return fmt.Errorf("bucket %s: %w", c.dst.Bucket, err)
 		}
 		tier.Progress(ctx, fmt.Sprintf("copied %s (%d of %d)", s.Name, i+1, len(c.missing)))
@@ -248,7 +248,7 @@ func (c *streamCopy) checkCopiedObjects(ctx context.Context) error {
 func (c *streamCopy) restoreBucket(ctx context.Context) (int, error) {
 	target := c.dst
 	if len(c.missing) > 0 { // a dry run has not copied them
-		target.Bucket = c.src.Bucket
+		target.Bucket, target.S3 = c.src.Bucket, c.src.S3
 	}
 	if target.Bucket == "" {
 		return 0, nil

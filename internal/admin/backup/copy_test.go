@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -83,16 +84,16 @@ func wantContents(t *testing.T, got, want backup.Store) {
 
 func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	t.Parallel()
-	ctx, src, s3 := t.Context(), newPopulatedDir(t), s3test.Start()
-	defer s3.Close()
-	dst := backup.Store{Archive: open(t, t.TempDir()).file, Bucket: s3.URL}
-	s3.Fail(func(w http.ResponseWriter, r *http.Request) bool {
+	ctx, src, remote := t.Context(), newPopulatedDir(t), s3test.Start()
+	defer remote.Close()
+	dst := backup.Store{Archive: open(t, t.TempDir()).file, Bucket: remote.URL, S3: s3.Open}
+	remote.Fail(func(w http.ResponseWriter, r *http.Request) bool {
 		return r.Method == http.MethodPut && s3test.Denied(w, r)
 	})
 	if n, err := copyOrders(ctx, dst.DryRun(), src.store()); n != 7 || err != nil {
 		t.Fatalf("a dry run: %d records, %v", n, err)
 	}
-	s3.Fail(nil)
+	remote.Fail(nil)
 	for range 2 {
 		if n, err := copyOrders(ctx, dst, src.store()); n != 7 || err != nil {
 			t.Fatalf("%d records, %v", n, err)
@@ -102,7 +103,7 @@ func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	if spans, err := dst.Archive.Spans(ctx, orders, archive.Range{Key: "new"}, 1); len(spans) > 0 || err != nil {
 		t.Errorf("a new key would need the bucket: %v, %v", spans, err)
 	}
-	tiered, err := history.New(dst.Archive, history.Config{Bucket: s3.URL})
+	tiered, err := history.New(dst.Archive, history.Config{Bucket: remote.URL, S3: s3.Open})
 	check(t, err)
 	if n, err := tiered.Erase(ctx, orders, "bob"); n != 4 || err != nil {
 		t.Errorf("the copy does not continue its bucket: %d erased, %v", n, err)

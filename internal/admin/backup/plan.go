@@ -184,7 +184,7 @@ func (c *streamCopy) compareWithBucket(ctx context.Context) error {
 	if len(c.present) == 0 {
 		return nil
 	}
-	b, err := openBucket(c.dst.Bucket)
+	b, err := openBucket(c.dst.Bucket, c.dst.S3)
 	if err != nil {
 		return err
 	}

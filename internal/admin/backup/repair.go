@@ -16,7 +16,6 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -27,6 +26,8 @@ import (
 type Repair struct {
 	// Bucket is the location of the archive's bucket, or "".
 	Bucket string
+	// S3 is required if the bucket is in S3.
+	S3 archive.S3Opener
 	// Backup is the zero Store if there is no backup.
 	Backup Store
 	// RedisURL returns the URL of the operator's own Redis, or "". It is called only for a damaged block
@@ -170,7 +171,7 @@ func (r *Repair) indexBucket(ctx context.Context, file *filestore.Store, stream 
 	if r.Bucket == "" {
 		return fmt.Errorf("cannot rebuild the key index of %s: %w", stream, ErrBucketNeeded)
 	}
-	store := Store{Archive: file, Bucket: r.Bucket}
+	store := Store{Archive: file, Bucket: r.Bucket, S3: r.S3}
 	if err := store.VerifyBucket(ctx, stream); err != nil { // Restore would accept a missing object as lost
 		return err
 	}
@@ -190,7 +191,7 @@ func (r *Repair) findInBucket(ctx context.Context, stream archive.Stream, ids ar
 	if r.Bucket == "" {
 		return nil, fmt.Errorf("cannot look for a copy of the damaged records of %s: %w", stream.Name, ErrBucketNeeded)
 	}
-	b, err := openBucket(r.Bucket)
+	b, err := openBucket(r.Bucket, r.S3)
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +248,7 @@ func (b bucketReader) find(ctx context.Context, stream evtlog.StreamName, id evt
 	if err != nil {
 		return nil, err
 	}
-	list = slices.DeleteFunc(list, func(o objectstore.Object) bool { return !prevOf(o).Less(id) })
+	list = slices.DeleteFunc(list, func(o archive.Object) bool { return !prevOf(o).Less(id) })
 	if len(list) == 0 {
 		return nil, nil
 	}
@@ -262,7 +263,7 @@ func (b bucketReader) find(ctx context.Context, stream evtlog.StreamName, id evt
 }
 
 // prevOf returns the ID after which a segment starts.
-func prevOf(o objectstore.Object) evtid.ID {
+func prevOf(o archive.Object) evtid.ID {
 	_, prev, _ := segment.ParseName(o.Name)
 	return prev
 }

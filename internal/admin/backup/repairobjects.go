@@ -10,7 +10,6 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -23,7 +22,7 @@ func (r *Repair) Objects(ctx context.Context, local archive.Archive, streams []a
 	if r.Bucket == "" {
 		return nil
 	}
-	store := Store{Archive: local, Bucket: r.Bucket}
+	store := Store{Archive: local, Bucket: r.Bucket, S3: r.S3}
 	var errs []error
 	for _, stream := range streams {
 		if stream.Name.IsInternal() {
@@ -44,7 +43,7 @@ func (r *Repair) repairStream(ctx context.Context, store Store, stream evtlog.St
 	if err != nil {
 		return err
 	}
-	b, err := openBucket(r.Bucket)
+	b, err := openBucket(r.Bucket, r.S3)
 	if err != nil {
 		return err
 	}
@@ -85,7 +84,7 @@ type objectRepair struct {
 	local  archive.Archive
 	stream evtlog.StreamName
 	floor  archive.Floor
-	object objectstore.Object
+	object archive.Object
 	// footer is inferred from the names of the objects, until the stored footer proves readable.
 	footer segment.Footer
 	holes  []filestore.Hole
@@ -200,7 +199,7 @@ func (o *objectRepair) store(ctx context.Context, b bucketReader, original []byt
 	if err != nil {
 		return err
 	}
-	if err := b.Put(ctx, objectstore.Object{Name: keptName(o.object.Name)}, original); err != nil {
+	if err := b.Put(ctx, archive.Object{Name: keptName(o.object.Name)}, original); err != nil {
 		return err
 	}
 	if o.footer.Last == o.footer.Prev {

@@ -26,6 +26,8 @@ type Store struct {
 	Archive archive.Archive
 	// Bucket is an s3:// URL, a directory that exists, or "" for none.
 	Bucket string
+	// S3 is required if the bucket is in S3.
+	S3 archive.S3Opener
 
 	dryRun bool
 }
@@ -33,7 +35,7 @@ type Store struct {
 // DryRun returns a target that stores nothing. Its archive reports the watermarks and floors that
 // the writes would leave.
 func (s Store) DryRun() Store {
-	return Store{Archive: &dryArchive{Archive: s.Archive}, Bucket: s.Bucket, dryRun: true}
+	return Store{Archive: &dryArchive{Archive: s.Archive}, Bucket: s.Bucket, S3: s.S3, dryRun: true}
 }
 
 // Tiered returns an archive that reads from both Archive and Bucket. Without a bucket it returns
@@ -46,10 +48,10 @@ func (s Store) Tiered() (archive.Archive, error) {
 }
 
 func (s Store) history() (*history.Archive, error) {
-	if _, err := openBucket(s.Bucket); err != nil {
+	if _, err := openBucket(s.Bucket, s.S3); err != nil {
 		return nil, err
 	}
-	return history.New(s.Archive, history.Config{Bucket: s.Bucket})
+	return history.New(s.Archive, history.Config{Bucket: s.Bucket, S3: s.S3})
 }
 
 // bounds describes both ends of an archived stream: its floor and the ID of its newest record.
@@ -134,27 +136,27 @@ var errExpired = errors.New("the object was deleted")
 
 // bucketReader reads the segments of a bucket while its archive is in use.
 type bucketReader struct {
-	objectstore.Store
+	archive.ObjectStore
 }
 
 // openBucket opens an existing bucket. It does not create a missing directory, because that would
 // hide an unmounted disk.
-func openBucket(location string) (bucketReader, error) {
+func openBucket(location string, openS3 archive.S3Opener) (bucketReader, error) {
 	if !strings.Contains(location, "://") {
 		if _, err := os.Stat(location); err != nil {
 			return bucketReader{}, err
 		}
 	}
-	store, err := objectstore.Open(location)
+	store, err := objectstore.Open(location, openS3)
 	return bucketReader{store}, err
 }
 
 // list returns the segments in folder, or in the whole bucket if folder is empty. It skips other
 // files, which may be private and must not end up in a backup.
-func (b bucketReader) list(ctx context.Context, folder string) ([]objectstore.Object, error) {
+func (b bucketReader) list(ctx context.Context, folder string) ([]archive.Object, error) {
 	list, err := b.List(ctx, folder, "", math.MaxInt)
 	slices.Reverse(list) // names sort newest first
-	return slices.DeleteFunc(list, func(o objectstore.Object) bool { return !isSegment(o.Name) }), err
+	return slices.DeleteFunc(list, func(o archive.Object) bool { return !isSegment(o.Name) }), err
 }
 
 func isSegment(name string) bool {
@@ -164,9 +166,9 @@ func isSegment(name string) bool {
 
 // withLatest calls read with o, and retries with the new version if the object has been replaced.
 // It returns errExpired if the object has been deleted.
-func (b bucketReader) withLatest(ctx context.Context, o objectstore.Object, read func(objectstore.Object) error) error {
+func (b bucketReader) withLatest(ctx context.Context, o archive.Object, read func(archive.Object) error) error {
 	for range maxReadAttempts {
-		if err := read(o); !errors.Is(err, objectstore.ErrChanged) {
+		if err := read(o); !errors.Is(err, archive.ErrObjectChanged) {
 			return err
 		}
 		stream, _, _ := segment.ParseName(o.Name)
@@ -179,16 +181,16 @@ func (b bucketReader) withLatest(ctx context.Context, o objectstore.Object, read
 		}
 		o = list[0]
 	}
-	return fmt.Errorf("cannot read %s: %w; run the command again", o.Name, objectstore.ErrChanged)
+	return fmt.Errorf("cannot read %s: %w; run the command again", o.Name, archive.ErrObjectChanged)
 }
 
-func (b bucketReader) open(ctx context.Context, o objectstore.Object) (*segment.File, error) {
+func (b bucketReader) open(ctx context.Context, o archive.Object) (*segment.File, error) {
 	return segment.Open(o.Name, o.Size, func(offset, n int64) ([]byte, error) { return b.Get(ctx, o, offset, n) })
 }
 
 // listedSegment is an object with its footer.
 type listedSegment struct {
-	objectstore.Object
+	archive.Object
 	segment.Footer
 }
 
@@ -197,7 +199,7 @@ func (s Store) segments(ctx context.Context, stream evtlog.StreamName) (segments
 	if s.Bucket == "" {
 		return nil, nil
 	}
-	b, err := openBucket(s.Bucket)
+	b, err := openBucket(s.Bucket, s.S3)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +208,7 @@ func (s Store) segments(ctx context.Context, stream evtlog.StreamName) (segments
 		return nil, fmt.Errorf("bucket %s: %w", s.Bucket, err)
 	}
 	for _, o := range list {
-		err := b.withLatest(ctx, o, func(o objectstore.Object) error {
+		err := b.withLatest(ctx, o, func(o archive.Object) error {
 			file, err := b.open(ctx, o)
 			if err != nil {
 				return err
@@ -229,7 +231,7 @@ func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q se
 			continue
 		}
 		var records []evtlog.Record
-		err := b.withLatest(ctx, s.Object, func(o objectstore.Object) error {
+		err := b.withLatest(ctx, s.Object, func(o archive.Object) error {
 			file, err := b.open(ctx, o)
 			if err != nil {
 				return err
@@ -250,8 +252,8 @@ func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q se
 
 // fetch downloads a segment and removes the records up to and including the ID deleted. This is
 // needed because a deletion reaches the bucket later than the archive.
-func (b bucketReader) fetch(ctx context.Context, o objectstore.Object, deleted evtid.ID) (data []byte, err error) {
-	err = b.withLatest(ctx, o, func(o objectstore.Object) error {
+func (b bucketReader) fetch(ctx context.Context, o archive.Object, deleted evtid.ID) (data []byte, err error) {
+	err = b.withLatest(ctx, o, func(o archive.Object) error {
 		data, err = b.Get(ctx, o, 0, o.Size)
 		return err
 	})

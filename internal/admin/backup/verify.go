@@ -8,7 +8,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -21,7 +20,7 @@ func (s Store) VerifyBucket(ctx context.Context, stream evtlog.StreamName) error
 	if err != nil {
 		return err
 	}
-	b, err := openBucket(s.Bucket)
+	b, err := openBucket(s.Bucket, s.S3)
 	if err != nil {
 		return err
 	}
@@ -46,11 +45,11 @@ func (s Store) VerifyBucket(ctx context.Context, stream evtlog.StreamName) error
 	return s.checkUncovered(ctx, stream, covered, before.Dropped)
 }
 
-func (b bucketReader) verify(ctx context.Context, o objectstore.Object) (footer segment.Footer, err error) {
+func (b bucketReader) verify(ctx context.Context, o archive.Object) (footer segment.Footer, err error) {
 	if err := ctx.Err(); err != nil {
 		return footer, err
 	}
-	err = b.withLatest(ctx, o, func(o objectstore.Object) error {
+	err = b.withLatest(ctx, o, func(o archive.Object) error {
 		file, err := b.open(ctx, o)
 		if err != nil {
 			return err

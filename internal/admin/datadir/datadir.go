@@ -191,7 +191,7 @@ func (d Dir) chooseBucket(saved settings, opts Options) (setting string, err err
 	asked := opts.History.Bucket
 	if location := cmp.Or(asked, saved.Bucket); objectstore.IsURL(location) {
 		// Reject a URL with credentials before it is printed or stored. Opening it sends no request.
-		if _, err := objectstore.Open(location); err != nil {
+		if _, err := objectstore.Open(location, opts.History.S3); err != nil {
 			return "", &evtlog.ConfigError{Field: "bucket", Reason: err.Error(), Err: err}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -52,8 +53,8 @@ func TestChooseBucket(t *testing.T) {
 	t.Parallel()
 	dir := Dir(t.TempDir())
 	own := settings{Bucket: ownBucket}
-	s3 := settings{Bucket: "s3://events/prod", Path: realPath(string(dir))}
-	copied := settings{Bucket: s3.Bucket, Path: "/srv/original"}
+	remote := settings{Bucket: "s3://events/prod", Path: realPath(string(dir))}
+	copied := settings{Bucket: remote.Bucket, Path: "/srv/original"}
 	for _, c := range []struct {
 		saved   settings
 		purpose Purpose
@@ -63,17 +64,17 @@ func TestChooseBucket(t *testing.T) {
 	}{
 		{own, Command, "", ownBucket},
 		{own, Command, dir.History() + "/", ownBucket},
-		{own, Command, s3.Bucket, "uses bucket"},
-		{own, Serve, s3.Bucket, s3.Bucket},
-		{s3, Serve, "", s3.Bucket},
-		{s3, Serve, dir.History(), ownBucket},
-		{s3, Command, "", s3.Bucket},
-		{s3, Read, dir.History(), "uses bucket"},
+		{own, Command, remote.Bucket, "uses bucket"},
+		{own, Serve, remote.Bucket, remote.Bucket},
+		{remote, Serve, "", remote.Bucket},
+		{remote, Serve, dir.History(), ownBucket},
+		{remote, Command, "", remote.Bucket},
+		{remote, Read, dir.History(), "uses bucket"},
 		{copied, Serve, "", "moved or copied"},
 		{copied, Command, "", "moved or copied"},
-		{copied, Serve, s3.Bucket, s3.Bucket},
+		{copied, Serve, remote.Bucket, remote.Bucket},
 	} {
-		got, err := dir.chooseBucket(c.saved, Options{Purpose: c.purpose, History: history.Config{Bucket: c.asked}})
+		got, err := dir.chooseBucket(c.saved, Options{Purpose: c.purpose, History: history.Config{Bucket: c.asked, S3: s3.Open}})
 		if err != nil && strings.Contains(err.Error(), c.want) && strings.Contains(c.want, " ") {
 			continue
 		}

@@ -139,7 +139,7 @@ func TestUnusableBackupSuggestsAnotherBackup(t *testing.T) {
 		if err := os.WriteFile(dir.Archive(), make([]byte, size), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := OpenBackup(t.Context(), dir)
+		_, err := OpenBackup(t.Context(), dir, nil)
 		wantError(t, err, "; use another backup")
 	}
 }

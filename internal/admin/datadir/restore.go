@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
+	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
@@ -30,8 +32,8 @@ const DamagedBackupRemedy = "use another backup"
 
 // OpenBackup opens dir for reading, as the source of a restore. Unlike the errors of [Open], its
 // errors about a damaged or missing archive file do not suggest restoring dir itself.
-func OpenBackup(ctx context.Context, dir Dir) (*Directory, error) {
-	d, err := Open(ctx, dir, Options{Purpose: Read})
+func OpenBackup(ctx context.Context, dir Dir, openS3 archive.S3Opener) (*Directory, error) {
+	d, err := Open(ctx, dir, Options{Purpose: Read, History: history.Config{S3: openS3}})
 	if damage, ok := errors.AsType[*filestore.CorruptError](err); ok {
 		return nil, filestore.WithRemedy(damage, DamagedBackupRemedy)
 	}

@@ -40,7 +40,7 @@ func (c Checkup) verifyBucket(ctx context.Context, s Subject) error {
 	if err != nil {
 		return err
 	}
-	store := backup.Store{Archive: s.Local, Bucket: s.Bucket.Location()}
+	store := backup.Store{Archive: s.Local, Bucket: s.Bucket.Location(), S3: s.S3}
 	for _, stream := range streams {
 		selected := c.Stream == "" || backup.Root(c.Stream) == backup.Root(stream.Name)
 		if !selected || stream.Name.IsInternal() || !s.CanAccess(stream.Name) {

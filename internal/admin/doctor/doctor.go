@@ -36,6 +36,8 @@ type Subject struct {
 	// Bucket gives access to the bucket, and BucketName is its URL or path.
 	Bucket     *history.Archive
 	BucketName string
+	// S3 is required if the bucket is in S3.
+	S3 archive.S3Opener
 	// BucketReadOnly skips the test write, because the bucket may be part of a backup.
 	BucketReadOnly bool
 }

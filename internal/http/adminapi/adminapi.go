@@ -36,6 +36,8 @@ type Config struct {
 	File   string
 	Nodes  []string
 	Bucket string
+	// S3 is required if the bucket is in S3.
+	S3 archive.S3Opener
 	// Catalog contains the configured streams of a server. It is nil for a program, which opens its streams itself.
 	Catalog Catalog
 	// Logger receives a line for each change, and the failures that no reply can report.

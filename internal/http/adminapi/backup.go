@@ -54,7 +54,7 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, permission ope
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
 	hidden := func(name evtlog.StreamName) bool { return !a.exposes(permission, name) }
-	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Warnings: omissions}); err != nil {
+	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, S3: a.cfg.S3, Omit: hidden, Warnings: omissions}); err != nil {
 		a.cfg.Logger.Error("backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}

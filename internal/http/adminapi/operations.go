@@ -148,7 +148,7 @@ func (a *API) interruptedError(err error) error {
 }
 
 func (a *API) checkup(op doctor.Checkup, ctx context.Context, sys *operation.System) ([]doctor.Diagnosis, error) { //nolint:revive // the order of a method expression
-	subject := doctor.Subject{System: sys, Redis: a.cfg.Redis, Local: a.cfg.Local, File: a.cfg.File, Nodes: a.cfg.Nodes, BucketName: a.cfg.Bucket}
+	subject := doctor.Subject{System: sys, Redis: a.cfg.Redis, Local: a.cfg.Local, File: a.cfg.File, Nodes: a.cfg.Nodes, BucketName: a.cfg.Bucket, S3: a.cfg.S3}
 	subject.Bucket, _ = a.cfg.Archive.(*history.Archive)
 	return op.Run(ctx, subject)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -166,7 +167,7 @@ func withHistory(t *testing.T, bucket string) (path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := history.New(file, history.Config{Bucket: bucket, Local: 1})
+	store, err := history.New(file, history.Config{Bucket: bucket, S3: s3.Open, Local: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,9 +180,9 @@ func withHistory(t *testing.T, bucket string) (path string) {
 
 func TestAServerDoesNotStartWithoutTheBucketOfItsOlderRecords(t *testing.T) {
 	t.Parallel()
-	redis, s3, foreign := Redis{URL: redistest.Start(t).URL()}, s3test.Start(), t.TempDir()
-	t.Cleanup(s3.Close)
-	file := withHistory(t, s3.URL)
+	redis, remote, foreign := Redis{URL: redistest.Start(t).URL()}, s3test.Start(), t.TempDir()
+	t.Cleanup(remote.Close)
+	file := withHistory(t, remote.URL)
 	withHistory(t, foreign)
 	for name, bucket := range map[string]string{"no": "", "an empty": t.TempDir(), "another archive's": foreign} {
 		for _, readOnly := range []bool{false, true} {
@@ -193,15 +194,15 @@ func TestAServerDoesNotStartWithoutTheBucketOfItsOlderRecords(t *testing.T) {
 			}
 		}
 	}
-	s3.Fail(s3test.Unavailable)
-	start(t, Config{Redis: redis, Archive: Archive{File: file, Bucket: s3.URL}, Streams: []Stream{{Name: "a/b"}}})
+	remote.Fail(s3test.Unavailable)
+	start(t, Config{Redis: redis, Archive: Archive{File: file, Bucket: remote.URL}, Streams: []Stream{{Name: "a/b"}}})
 }
 
 func TestBackupIncludesS3Objects(t *testing.T) {
 	t.Parallel()
-	s3 := s3test.Start()
-	t.Cleanup(s3.Close)
-	s := start(t, Config{Redis: Redis{URL: redistest.Start(t).URL()}, Archive: Archive{File: withHistory(t, s3.URL), Bucket: s3.URL}, Streams: []Stream{{Name: "a/b"}}})
+	remote := s3test.Start()
+	t.Cleanup(remote.Close)
+	s := start(t, Config{Redis: Redis{URL: redistest.Start(t).URL()}, Archive: Archive{File: withHistory(t, remote.URL), Bucket: remote.URL}, Streams: []Stream{{Name: "a/b"}}})
 	streams, err := backup.Unpack(t.Context(), request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
 	if err != nil || len(streams) != 1 || streams[0].Records != 10 {
 		t.Errorf("%+v, %v", streams, err)

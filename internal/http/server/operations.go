@@ -6,6 +6,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/http/adminapi"
 	"github.com/evtlog/evtlog/internal/http/httpio"
@@ -80,7 +81,7 @@ func (s *Server) newAdminAPI() *adminapi.API {
 	local, _ := s.archive.(archive.Archive)
 	return adminapi.New(adminapi.Config{
 		Runtime: s.rt, Redis: s.redis(), Directory: s.directory, Local: local, Archive: s.store,
-		File: s.cfg.Archive.File, Nodes: s.cfg.Archive.Nodes, Bucket: s.cfg.Archive.Bucket,
+		File: s.cfg.Archive.File, Nodes: s.cfg.Archive.Nodes, Bucket: s.cfg.Archive.Bucket, S3: s3.Open,
 		Catalog: adminCatalog{s.catalog}, Logger: s.log,
 	})
 }

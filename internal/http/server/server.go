@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/http/adminapi"
@@ -269,7 +270,7 @@ func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
 }
 
 func (a Archive) history() history.Config {
-	return history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)}
+	return history.Config{Bucket: a.Bucket, S3: s3.Open, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)}
 }
 
 // check validates the archive settings without connecting. It does not open the archive file, which

@@ -16,10 +16,11 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
-// dirStore implements Store with one file per object below a root directory. Writers serialise
+// dirStore implements archive.ObjectStore with one file per object below a root directory. Writers serialise
 // through a lock file, and replace an object by renaming a temporary file.
 type dirStore struct {
 	root string
@@ -32,7 +33,7 @@ type dirStore struct {
 // sufficient, because every version of a segment has a different footer.
 const etagBytes = 4096
 
-func openDir(root string) (Store, error) {
+func openDir(root string) (archive.ObjectStore, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
 		return nil, err
@@ -44,25 +45,25 @@ func (d *dirStore) path(name string) string { return filepath.Join(d.root, filep
 
 // open opens an object's file and computes its version. For a missing object it returns a nil file
 // and an empty ETag.
-func (d *dirStore) open(name string) (*os.File, Object, error) {
+func (d *dirStore) open(name string) (*os.File, archive.Object, error) {
 	var f *os.File
 	err := busyfile.Retry(func() (err error) { // another process may be replacing the file
 		f, err = os.Open(d.path(name))
 		return err
 	})
 	if err != nil {
-		return nil, Object{}, d.ignoreMissing(err)
+		return nil, archive.Object{}, d.ignoreMissing(err)
 	}
 	info, err := f.Stat()
 	if err != nil {
-		return f, Object{}, err
+		return f, archive.Object{}, err
 	}
 	tail := make([]byte, min(info.Size(), etagBytes))
 	_, err = f.ReadAt(tail, info.Size()-int64(len(tail)))
-	return f, Object{Name: name, Size: info.Size(), ETag: fmt.Sprintf("%d-%x", info.Size(), sha256.Sum256(tail))}, err
+	return f, archive.Object{Name: name, Size: info.Size(), ETag: fmt.Sprintf("%d-%x", info.Size(), sha256.Sum256(tail))}, err
 }
 
-func (d *dirStore) stat(name string) (Object, error) {
+func (d *dirStore) stat(name string) (archive.Object, error) {
 	d.reading.RLock()
 	defer d.reading.RUnlock()
 	f, o, err := d.open(name)
@@ -78,7 +79,7 @@ func (d *dirStore) ignoreMissing(err error) error {
 	return err
 }
 
-func (d *dirStore) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+func (d *dirStore) List(ctx context.Context, folder, after string, limit int) (list []archive.Object, err error) {
 	err = fs.WalkDir(os.DirFS(d.root), path.Clean(folder), func(name string, e fs.DirEntry, err error) error {
 		switch {
 		case len(list) == limit:
@@ -99,7 +100,7 @@ func (d *dirStore) List(ctx context.Context, folder, after string, limit int) (l
 	return list, err
 }
 
-func (d *dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
+func (d *dirStore) Get(_ context.Context, o archive.Object, offset, n int64) ([]byte, error) {
 	d.reading.RLock()
 	defer d.reading.RUnlock()
 	f, found, err := d.open(o.Name)
@@ -110,21 +111,21 @@ func (d *dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, er
 		return nil, err
 	}
 	if found.ETag != o.ETag {
-		return nil, ErrChanged
+		return nil, archive.ErrObjectChanged
 	}
 	data := make([]byte, n)
 	_, err = f.ReadAt(data, offset)
 	return data, err
 }
 
-func (d *dirStore) Put(ctx context.Context, o Object, data []byte) error {
+func (d *dirStore) Put(ctx context.Context, o archive.Object, data []byte) error {
 	return d.change(ctx, o.Name, func() error {
 		found, err := d.stat(o.Name)
 		if err != nil {
 			return err
 		}
 		if found.ETag != o.ETag {
-			return ErrChanged
+			return archive.ErrObjectChanged
 		}
 		if err := d.checkRoom(found, data); err != nil {
 			return err

@@ -8,12 +8,18 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/evtlog/evtlog/archive"
 )
 
 func TestChangeWaitsBrieflyForAnotherProgram(t *testing.T) {
-	for name, change := range map[string]func(*testing.T, Store, Object) error{
-		"Put":    func(t *testing.T, s Store, o Object) error { return s.Put(t.Context(), o, []byte("new")) },
-		"Delete": func(t *testing.T, s Store, o Object) error { return s.Delete(t.Context(), o.Name) },
+	for name, change := range map[string]func(*testing.T, archive.ObjectStore, archive.Object) error{
+		"Put": func(t *testing.T, s archive.ObjectStore, o archive.Object) error {
+			return s.Put(t.Context(), o, []byte("new"))
+		},
+		"Delete": func(t *testing.T, s archive.ObjectStore, o archive.Object) error {
+			return s.Delete(t.Context(), o.Name)
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			root := t.TempDir()
@@ -58,13 +64,13 @@ func TestOwnReadsDoNotMakePutFail(t *testing.T) {
 	}
 }
 
-func storeWithObject(t *testing.T, root string) (Store, Object) {
+func storeWithObject(t *testing.T, root string) (archive.ObjectStore, archive.Object) {
 	t.Helper()
-	s, err := Open(root)
+	s, err := Open(root, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Put(t.Context(), Object{Name: "q/s/1"}, []byte("old")); err != nil {
+	if err := s.Put(t.Context(), archive.Object{Name: "q/s/1"}, []byte("old")); err != nil {
 		t.Fatal(err)
 	}
 	list, err := s.List(t.Context(), "q/s/", "", 1)

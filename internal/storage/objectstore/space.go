@@ -8,6 +8,7 @@ import (
 	"syscall"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
 	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
@@ -25,7 +26,7 @@ const (
 
 // checkRoom returns an error if a write would add records to a disk that is nearly full. Uploads may use
 // half of the reserve that appends leave, because the archive can drop only uploaded records.
-func (d *dirStore) checkRoom(old Object, data []byte) error {
+func (d *dirStore) checkRoom(old archive.Object, data []byte) error {
 	if int64(len(data)) <= max(old.Size, smallObjectBytes) {
 		return nil
 	}

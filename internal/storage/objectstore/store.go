@@ -1,4 +1,4 @@
-// Package objectstore stores named objects in S3 or in a directory, for package archive/history.
+// Package objectstore opens the location of a bucket, and implements [archive.ObjectStore] for a directory.
 // Reads and writes are conditional on the object's version (its ETag), so several processes can
 // share a store without further coordination.
 package objectstore
@@ -9,33 +9,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/evtlog/evtlog/archive"
 )
 
-// ErrChanged is returned if an object was created, replaced or deleted since the caller listed it.
-// List the object again and retry.
-var ErrChanged = errors.New("another process has changed the object")
-
-// Object identifies one version of a stored object.
-type Object struct {
-	Name, ETag string
-	Size       int64
-}
-
-// A Store is a collection of objects. Implementations are strongly consistent and safe for
-// concurrent use.
-type Store interface {
-	// List returns up to limit objects in folder and its subfolders, in name order, starting after
-	// the name after. folder must be empty or end with a slash.
-	List(ctx context.Context, folder, after string, limit int) ([]Object, error)
-	// Get returns n bytes of o, starting at offset. It fails with ErrChanged if o is not the
-	// current version.
-	Get(ctx context.Context, o Object, offset, n int64) ([]byte, error)
-	// Put replaces the version o with data, or creates the object if o.ETag is empty. It fails with
-	// ErrChanged if the stored version differs.
-	Put(ctx context.Context, o Object, data []byte) error
-	// Delete removes an object, if it exists.
-	Delete(ctx context.Context, name string) error
-}
+var errNoS3 = errors.New(`the bucket is in S3, but this program has not enabled S3; import github.com/evtlog/evtlog/archive/s3, ` +
+	`and add "S3: s3.Open" to the configuration that you pass to embedded.Start or history.New`)
 
 // IsURL reports whether a location is a URL rather than a directory. It is true even for a malformed URL, which [Open] rejects.
 func IsURL(location string) bool {
@@ -43,11 +22,14 @@ func IsURL(location string) bool {
 }
 
 // Open returns the store at location, which is an s3:// URL or a directory path. It creates a
-// missing directory, but does not contact S3.
-func Open(location string) (Store, error) {
+// missing directory, but does not contact S3. openS3 is nil if the program has not enabled S3.
+func Open(location string, openS3 archive.S3Opener) (archive.ObjectStore, error) {
 	scheme, _, isURL := strings.Cut(location, "://")
 	switch {
 	case isURL && scheme == "s3":
+		if openS3 == nil {
+			return nil, errNoS3
+		}
 		return openS3(location)
 	case strings.HasPrefix(location, "s3:"): // as a directory, it would keep the records on this machine
 		return nil, errors.New("the S3 URL is missing a slash; use s3://bucket/prefix")
@@ -61,18 +43,18 @@ func Open(location string) (Store, error) {
 
 // Probe verifies that the store accepts writes and deletions, and enforces conditional writes. Some
 // S3 servers ignore the conditions, which would let two processes overwrite each other's objects.
-func Probe(ctx context.Context, s Store) (err error) {
+func Probe(ctx context.Context, s archive.ObjectStore) (err error) {
 	name := "probe-" + rand.Text()
-	if err := s.Put(ctx, Object{Name: name}, []byte(name)); err != nil {
+	if err := s.Put(ctx, archive.Object{Name: name}, []byte(name)); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Delete(ctx, name)) }()
 	for condition, etag := range map[string]string{"If-None-Match": "", "If-Match": strings.Repeat("0", 32)} {
-		err := s.Put(ctx, Object{Name: name, ETag: etag}, []byte(condition))
+		err := s.Put(ctx, archive.Object{Name: name, ETag: etag}, []byte(condition))
 		if err == nil {
 			return fmt.Errorf("the object store ignores %s on PUT requests; use an object store that supports conditional writes", condition)
 		}
-		if !errors.Is(err, ErrChanged) {
+		if !errors.Is(err, archive.ErrObjectChanged) {
 			return err
 		}
 	}

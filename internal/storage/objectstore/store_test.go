@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
@@ -17,18 +19,18 @@ func TestExactlyOneConcurrentPutSucceeds(t *testing.T) {
 	server := s3test.Start()
 	defer server.Close()
 	for _, location := range []string{server.URL, t.TempDir()} {
-		s, err := Open(location)
+		s, err := Open(location, s3.Open)
 		err = errors.Join(err, Probe(t.Context(), s))
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := Object{Name: "q/s/1"}
+		o := archive.Object{Name: "q/s/1"}
 		for round := range 3 {
 			var all sync.WaitGroup
 			var lost atomic.Int64
 			for i := range 4 {
 				all.Go(func() {
-					if errors.Is(s.Put(t.Context(), o, fmt.Append(nil, round, i)), ErrChanged) {
+					if errors.Is(s.Put(t.Context(), o, fmt.Append(nil, round, i)), archive.ErrObjectChanged) {
 						lost.Add(1)
 					}
 				})
@@ -38,7 +40,7 @@ func TestExactlyOneConcurrentPutSucceeds(t *testing.T) {
 			if lost.Load() != 3 || len(list) != 1 {
 				t.Fatalf("%s: %d of 4 writes lost; %v, %v", location, lost.Load(), list, err)
 			}
-			if _, err := s.Get(t.Context(), o, 0, 1); !errors.Is(err, ErrChanged) {
+			if _, err := s.Get(t.Context(), o, 0, 1); !errors.Is(err, archive.ErrObjectChanged) {
 				t.Fatalf("%s: a read of the old version: %v", location, err)
 			}
 			o = list[0]
@@ -49,9 +51,9 @@ func TestExactlyOneConcurrentPutSucceeds(t *testing.T) {
 func TestMissingRootDirectoryIsAnError(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
-	s, _ := Open(root)
+	s, _ := Open(root, nil)
 	os.Remove(root)
-	if _, err := s.List(t.Context(), "q/s/", "", 1); err == nil || s.Put(t.Context(), Object{Name: "q/s/1"}, nil) == nil {
+	if _, err := s.List(t.Context(), "q/s/", "", 1); err == nil || s.Put(t.Context(), archive.Object{Name: "q/s/1"}, nil) == nil {
 		t.Fatal("it can be listed or written")
 	}
 }
@@ -71,7 +73,7 @@ func TestOpenRejectsInvalidLocationsWithoutLeakingSecrets(t *testing.T) {
 		"s3://events?secret=hidden":                      "endpoint and region",
 		"s3://events?endpoint=host:9000":                 "http://host:port",
 	} {
-		if _, err := Open(location); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
+		if _, err := Open(location, s3.Open); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q: %v; want %q", location, err, want)
 		}
 	}

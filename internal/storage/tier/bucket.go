@@ -4,7 +4,7 @@
 // bucket, the storage tier below the archive.
 //
 // The package also defines [BucketArchive], through which the runtime uses archive/history without
-// importing it. As a result, only programs that open a bucket link the Parquet and S3 libraries.
+// importing it. As a result, only programs that open a bucket link the Parquet library.
 package tier
 
 import (

@@ -160,7 +160,7 @@ func (d *deployment) backUp(ctx context.Context) (saved savedState, err error) {
 // check applies the rules to the records of a backup. A position that is ahead of its effects shows
 // only after the restore, as a missing effect.
 func (s savedState) check(ctx context.Context) error {
-	dir, err := datadir.OpenBackup(ctx, datadir.Dir(s.dir))
+	dir, err := datadir.OpenBackup(ctx, datadir.Dir(s.dir), nil)
 	if err != nil {
 		return err
 	}

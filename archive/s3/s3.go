@@ -1,4 +1,12 @@
-package objectstore
+// Package s3 lets a program keep its bucket in Amazon S3 or a compatible server. Only programs that import
+// this package link an S3 client. Pass [Open] to history.New:
+//
+//	store, err := history.New(nodes, history.Config{Bucket: "s3://events/prod", S3: s3.Open})
+//
+// If the bucket of a data directory is in S3, pass Open to embedded.Start:
+//
+//	rt, err := embedded.Start(ctx, "events", runtime.Config{S3: s3.Open})
+package s3
 
 import (
 	"bytes"
@@ -16,6 +24,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/evtlog/evtlog/archive"
 )
 
 // requestTimeout aborts a stalled request. It is long enough to transfer 32 MiB at 1 Mbit/s.
@@ -24,7 +34,7 @@ const requestTimeout = 5 * time.Minute
 // idleConnections sizes the connection pool for the concurrent requests of one read by key.
 const idleConnections = 64
 
-// s3Store implements Store for the objects below a prefix in an S3 bucket.
+// s3Store implements archive.ObjectStore for the objects below a prefix in an S3 bucket.
 type s3Store struct {
 	core *minio.Core
 	// prefix is empty or ends with a slash.
@@ -46,7 +56,7 @@ func parseS3(location string) (s3Location, error) {
 	if err != nil {
 		return s3Location{}, errS3Form
 	}
-	if u.User != nil || u.Fragment != "" || strings.Contains(u.Host, ":") { // a slash in a password turns the login into a host
+	if u.Scheme != "s3" || u.User != nil || u.Fragment != "" || strings.Contains(u.Host, ":") { // a slash in a password turns the login into a host
 		return s3Location{}, errS3Form
 	}
 	if err := s3utils.CheckValidBucketName(u.Host); err != nil {
@@ -93,7 +103,10 @@ func parseEndpoint(address string) (*url.URL, error) {
 	return endpoint, nil
 }
 
-func openS3(location string) (Store, error) {
+// Open is an [archive.S3Opener] for a URL such as s3://bucket/prefix?endpoint=https://host&region=eu-west-1.
+// It rejects a URL that is malformed or contains credentials. history.Config describes the defaults, and
+// where the credentials come from.
+func Open(location string) (archive.ObjectStore, error) {
 	at, err := parseS3(location)
 	if err != nil {
 		return nil, err
@@ -117,7 +130,7 @@ func openS3(location string) (Store, error) {
 }
 
 // wrapS3Error adds the request and a remedy to err, and translates version conflicts into
-// ErrChanged. It returns nil if err is nil.
+// archive.ErrObjectChanged. It returns nil if err is nil.
 func wrapS3Error(request, name string, err error) error {
 	if err == nil {
 		return nil
@@ -125,7 +138,7 @@ func wrapS3Error(request, name string, err error) error {
 	remedy := "check the endpoint and the network"
 	switch reply := minio.ToErrorResponse(err); {
 	case reply.Code == "PreconditionFailed", reply.Code == "ConditionalRequestConflict", reply.Code == "NoSuchKey", reply.Code == "InvalidRange":
-		return fmt.Errorf("%s %s: %w", request, name, ErrChanged)
+		return fmt.Errorf("%s %s: %w", request, name, archive.ErrObjectChanged)
 	case reply.Code == "NoSuchBucket":
 		remedy = "create the bucket, or correct its name"
 	case reply.StatusCode == http.StatusForbidden, reply.StatusCode == http.StatusUnauthorized:
@@ -134,7 +147,7 @@ func wrapS3Error(request, name string, err error) error {
 	return fmt.Errorf("%s %s: %w; %s", request, name, err, remedy)
 }
 
-func (s *s3Store) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+func (s *s3Store) List(ctx context.Context, folder, after string, limit int) (list []archive.Object, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	opts := minio.ListObjectsOptions{Prefix: s.prefix + folder, MaxKeys: min(limit, 1000), Recursive: true}
@@ -145,7 +158,7 @@ func (s *s3Store) List(ctx context.Context, folder, after string, limit int) (li
 		if o.Err != nil {
 			return nil, wrapS3Error("LIST", folder, o.Err)
 		}
-		list = append(list, Object{Name: strings.TrimPrefix(o.Key, s.prefix), ETag: o.ETag, Size: o.Size})
+		list = append(list, archive.Object{Name: strings.TrimPrefix(o.Key, s.prefix), ETag: o.ETag, Size: o.Size})
 		if len(list) == limit {
 			break
 		}
@@ -153,7 +166,7 @@ func (s *s3Store) List(ctx context.Context, folder, after string, limit int) (li
 	return list, wrapS3Error("LIST", folder, ctx.Err()) // the iterator ends silently with its context
 }
 
-func (s *s3Store) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error) {
+func (s *s3Store) Get(ctx context.Context, o archive.Object, offset, n int64) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var opts minio.GetObjectOptions
@@ -166,14 +179,14 @@ func (s *s3Store) Get(ctx context.Context, o Object, offset, n int64) ([]byte, e
 	}
 	defer body.Close()
 	if info.ETag != o.ETag { // not every server heeds If-Match on a GET
-		return nil, ErrChanged
+		return nil, archive.ErrObjectChanged
 	}
 	data := make([]byte, n)
 	_, err = io.ReadFull(body, data)
 	return data, wrapS3Error("GET", o.Name, err)
 }
 
-func (s *s3Store) Put(ctx context.Context, o Object, data []byte) error {
+func (s *s3Store) Put(ctx context.Context, o archive.Object, data []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	opts := minio.PutObjectOptions{DisableMultipart: true, DisableContentSha256: true, SendContentMd5: true}
