@@ -115,7 +115,7 @@ linters:
         source: '\("Redis '
         linters: [staticcheck]
       # Programs own the process.
-      - path: ^(cmd|examples|bench|integration/chaos|internal/testing/screenshots|internal/testing/stall)/
+      - path: ^(cmd|examples|bench|integration/chaos|internal/testing/redistest/memserver|internal/testing/screenshots|internal/testing/stall)/
         linters: [forbidigo]
       # A test may leave an error it does not test, and makes its own clients.
       - path: _test\.go$

@@ -176,6 +176,7 @@ say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then
 	say "on the in-process Redis"
+	go tool -n memserver >/dev/null # build it before several packages need it concurrently
 	all=$on_in_process EVTLOG_REDIS_SERVER=in-process run -count 1 "$@" || status=1
 fi
 exit $status

@@ -33,10 +33,11 @@ type Server struct {
 	// Dir is the working directory, where dumps and append-only files go.
 	Dir string
 
-	t    testing.TB
-	args []string
-	mu   sync.Mutex
-	proc *process // nil while the server is down
+	t       testing.TB
+	program string
+	args    []string
+	mu      sync.Mutex
+	proc    *process // nil while the server is down
 }
 
 // process is one run of the server.
@@ -80,14 +81,15 @@ func startSentinel(t testing.TB) *Server {
 
 func start(t testing.TB, args func(s *Server, port string) []string) *Server {
 	t.Helper()
-	if err := Command().Err; err != nil {
+	program, err := serverProgram()
+	if err != nil {
 		t.Fatalf("redistest: %v; scripts/test.sh installs redis-server, and EVTLOG_REDIS_SERVER chooses another program", err)
 	}
 	dir, err := os.MkdirTemp("", "evtlog-redis-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Dir: dir, t: t}
+	s := &Server{Dir: dir, t: t, program: program}
 	t.Cleanup(func() {
 		s.Kill()
 		_ = os.RemoveAll(dir)
@@ -258,7 +260,7 @@ func (s *Server) logFile() string { return filepath.Join(s.Dir, "redis.log") }
 // connect: another process could have taken the port, and would reply too.
 func (s *Server) run() error {
 	_ = os.Remove(s.logFile())
-	cmd := Command(s.args...)
+	cmd := exec.Command(s.program, s.args...)
 	cmd.SysProcAttr = devredis.DiesWithParent()
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("redistest: %w", err)

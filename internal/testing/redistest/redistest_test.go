@@ -44,7 +44,7 @@ func TestServer(t *testing.T) {
 func TestTakenPort(t *testing.T) {
 	t.Parallel()
 	a := Start(t)
-	b := &Server{Dir: t.TempDir(), t: t, Addr: a.Addr}
+	b := &Server{Dir: t.TempDir(), t: t, program: a.program, Addr: a.Addr}
 	b.args = append([]string{}, a.args...)
 	for i, arg := range b.args {
 		b.args[i] = strings.ReplaceAll(arg, a.Dir, b.Dir)
