@@ -112,35 +112,6 @@ func TestReplayAfterACrashChangesNothing(t *testing.T) {
 	wantReadOnly(t, dir, map[string]string{"replay shop/orders --data DIR": `"data":2`})
 }
 
-func TestDirectoryWithRedisFilesIsRejectedAndLeftUnchanged(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	appendAndUpload(t, dir, 0, 1)
-	files := filepath.Join(dir, "redis", "appendonlydir")
-	noError(t, os.MkdirAll(files, 0o700))
-	const loadModule = "*3\r\n$6\r\nMODULE\r\n$4\r\nLOAD\r\n$4\r\nx.so\r\n"
-	noError(t, os.WriteFile(filepath.Join(files, "appendonly.aof.1.incr.aof"), []byte(loadModule), 0o600))
-	wantUnchanged := writeProtect(t, dir)
-	for _, command := range []string{
-		"serve shop/orders --data DIR",
-		"serve shop/orders --data DIR --check",
-		"serve shop/orders --data DIR --redis redis://127.0.0.1:1",
-		"replay shop/orders --data DIR",
-		"erase shop/orders order-0 --data DIR --yes",
-		"archive compact --data DIR --yes",
-		"backup --data DIR --to NEW",
-		"restore --data DIR --yes",
-		"restore --from DIR --data NEW --yes",
-	} {
-		paths := strings.NewReplacer("DIR", dir, "NEW", filepath.Join(t.TempDir(), "new"))
-		code, _, stderr := cli(t, "", mapSlice(strings.Fields(command), paths.Replace)...)
-		if code == exitOK || !strings.Contains(stderr, "append-only files") {
-			t.Errorf("%s: exit %d: %s", command, code, stderr)
-		}
-		wantUnchanged(command)
-	}
-}
-
 func TestReadingCreatesNoMissingHistoryFolder(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -46,17 +46,6 @@ func (d Dir) History() string { return filepath.Join(string(d), ownBucket) }
 // Settings returns the path of the settings file, directory.json.
 func (d Dir) Settings() string { return filepath.Join(string(d), suggest.SettingsFile) }
 
-// checkNoRedisFiles rejects a directory in which an earlier revision of evtlog ran a redis-server.
-// Ignoring the server's files could lose records, and loading them would execute the commands in them.
-func (d Dir) checkNoRedisFiles() error {
-	folder := filepath.Join(string(d), "redis")
-	if _, err := os.Lstat(filepath.Join(folder, "appendonlydir")); err == nil {
-		return fmt.Errorf("%s contains Redis append-only files, which evtlog no longer reads and which may hold unarchived records (nothing was changed); "+
-			"serve all streams once with the evtlog version that wrote the files, stop it with SIGTERM, and then remove %[1]s", folder)
-	}
-	return nil
-}
-
 func absolute(path string) string {
 	result, _ := filepath.Abs(path)
 	return cmp.Or(result, path)
@@ -229,9 +218,6 @@ func (d Dir) bucket(s settings) string {
 // Check returns the bucket that [Open] would use, or an error if opts contradicts the directory's
 // settings. It changes nothing, and works while the directory is in use.
 func Check(dir Dir, opts Options) (bucket string, err error) {
-	if err := dir.checkNoRedisFiles(); err != nil {
-		return "", err
-	}
 	s, err := dir.readSettings()
 	if err != nil {
 		return "", err

@@ -71,9 +71,6 @@ func Open(ctx context.Context, dir Dir, opts Options) (*Directory, error) {
 	if err := dir.checkUser(os.Geteuid(), opts.Purpose); err != nil {
 		return nil, err
 	}
-	if err := dir.checkNoRedisFiles(); err != nil {
-		return nil, err
-	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	d := &Directory{dir: dir, opts: opts}
 	d.close = sync.OnceValue(d.stopAndUnlock)
