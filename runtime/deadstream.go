@@ -55,7 +55,7 @@ func (d *deadStream) startWriter(ctx context.Context) error {
 	if err := d.log.startWriter(ctx); err != nil {
 		return err
 	}
-	specs := []supervise.Spec{d.log.lossDetector()}
+	specs := []supervise.Spec{d.log.losses.Spec(&d.log.activity)}
 	if d.writerArchives {
 		specs = append(specs, d.log.archiver.Spec())
 	}

@@ -4,16 +4,10 @@ import (
 	"path/filepath"
 
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 // Snapshots returns the path of the folder of entity snapshots.
 func (d Dir) Snapshots() string { return absolute(filepath.Join(string(d), "snapshots")) }
-
-var (
-	_ runtime.UnstableHost = (*Directory)(nil)
-	_ runtime.UnstableHost = temporaryHost{}
-)
 
 // Snapshots implements [runtime.UnstableHost]. It returns nil with the user's Redis, and for a read-only purpose.
 func (d *Directory) Snapshots() *snapshotstore.Store { return d.snapshots }

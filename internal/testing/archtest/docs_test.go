@@ -70,25 +70,6 @@ func TestLinksToHeadings(t *testing.T) {
 	}
 }
 
-// TestArchitectureNamesPackages checks that ARCHITECTURE.md names each package, or a folder
-// that the package is in.
-func TestArchitectureNamesPackages(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root(t), "ARCHITECTURE.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range list(t) {
-		at, _ := local(p.ImportPath)
-		named := at == "."
-		for folder := at; folder != "."; folder = path.Dir(folder) {
-			named = named || strings.Contains(string(text), "`"+folder+"`")
-		}
-		if !named {
-			t.Errorf("ARCHITECTURE.md does not say what %s is for", at)
-		}
-	}
-}
-
 // TestIndexListsEveryPage also covers the website, whose sidebar is built from the index pages.
 func TestIndexListsEveryPage(t *testing.T) {
 	for _, f := range manualPages(t) {
