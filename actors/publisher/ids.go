@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/serverclock"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/serverclock"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/serverclock"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/serverclock"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
