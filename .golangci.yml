@@ -34,7 +34,7 @@ linters:
       rules:
         redis:
           list-mode: lax
-          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/chaos/**", "!**/memredis/*_test.go", "!**/cmd/evtlog/adopted_test.go"]
+          files: ["!**/redislog/**", "!**/redisconn/**", "!**/integration/chaos/**", "!**/memredis/*_test.go", "!**/cmd/evtlog/adopted_test.go"]
           deny:
             - pkg: github.com/gomodule/redigo
               desc: only redislog and redisconn speak to Redis

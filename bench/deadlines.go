@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	goruntime "runtime"
 	"slices"
 	"time"
 
@@ -100,51 +99,57 @@ func (a alarms) ring(ctx context.Context, n int) (lateness []time.Duration, err 
 	return nil, fmt.Errorf("only %d of %d deadlines fired: %w", len(lateness), n, context.Cause(ctx))
 }
 
-// deadlineBenchmark has a single round, because a round takes about half a minute.
-func deadlineBenchmark(pending, due int) benchmark {
-	const lateRow, memoryRow = "entity-deadlines", "entity-deadlines-memory"
-	return benchmark{names: []string{lateRow, memoryRow}, run: func(ctx context.Context, e *env) ([]Row, error) {
-		s, err := measureDeadlines(ctx, e, e.scale(pending), e.scale(due))
-		if err != nil {
-			return nil, err
-		}
-		late, bytes := s.p99/1000, s.perRecord(float64(s.bytes))
-		return []Row{
-			Row{Name: lateRow, Unit: "ms (p99)", Product: late, P50: s.p50, P99: s.p99}.withResult(late, atMost(100)),
-			Row{Name: memoryRow, Unit: "bytes/deadline", Product: bytes}.withResult(bytes, atMost(100)),
-		}, nil
-	}}
+// runDeadlines has a single round, because a round takes about half a minute.
+func runDeadlines(ctx context.Context, e *env) ([]Row, error) {
+	s, err := measureDeadlines(ctx, e, e.scale(100_000), e.scale(5000))
+	row := Row{Name: "entity-deadlines", Unit: "ms (p99)", Product: s.p99 / 1000, P50: s.p50, P99: s.p99}
+	return []Row{row.withResult(row.Product, atMost(100))}, err
 }
 
-// measureDeadlines returns the memory of the pending deadlines, and the lateness of the due ones.
+// measureDeadlines returns the lateness of the due deadlines.
 func measureDeadlines(ctx context.Context, e *env, pending, due int) (sample, error) {
-	return e.inDirectory(ctx, func(rt *runtime.Runtime, log *runtime.Stream) (sample, error) {
-		template, err := alarmRecord(ctx, rt)
+	return e.inNewDirectory(ctx, func(rt *runtime.Runtime) (sample, error) {
+		log, err := storeAlarms(ctx, rt, pending)
 		if err != nil {
 			return sample{}, err
 		}
-		if err := copyToKeys(ctx, log, template, pending); err != nil {
-			return sample{}, err
-		}
-		before := retainedMemory()
-		a, err := startAlarms(ctx, log)
+		a, err := loadAlarms(ctx, log, pending)
 		if err != nil {
 			return sample{}, err
 		}
-		err = waitUntil(ctx, "the scheduler has loaded the deadlines", func() (bool, error) {
-			stats, _ := log.Admin().Entities()
-			return stats.Deadlines == pending, nil
-		})
-		if err != nil {
-			return sample{}, err
-		}
-		if _, err := a.ring(ctx, 1); err != nil { // lets the scheduler finish its checkpoint
-			return sample{}, err
-		}
-		s := sample{records: pending, bytes: uint64(max(0, retainedMemory()-before))}
 		lateness, err := a.ring(ctx, due)
-		return s.withLatencies(lateness), err
+		return sample{}.withLatencies(lateness), err
 	})
+}
+
+// storeAlarms returns a new stream in which n keys have a distant deadline.
+func storeAlarms(ctx context.Context, rt *runtime.Runtime, n int) (*runtime.Stream, error) {
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: streamOf("entities")})
+	if err != nil {
+		return nil, err
+	}
+	template, err := alarmRecord(ctx, rt)
+	if err != nil {
+		return nil, err
+	}
+	return log, copyToKeys(ctx, log, template, n)
+}
+
+// loadAlarms starts the entities, and waits until their scheduler has loaded n deadlines.
+func loadAlarms(ctx context.Context, log *runtime.Stream, n int) (alarms, error) {
+	a, err := startAlarms(ctx, log)
+	if err != nil {
+		return a, err
+	}
+	err = waitUntil(ctx, "the scheduler has loaded the deadlines", func() (bool, error) {
+		stats, _ := log.Admin().Entities()
+		return stats.Deadlines == n, nil
+	})
+	if err != nil {
+		return a, err
+	}
+	_, err = a.ring(ctx, 1) // lets the scheduler finish its checkpoint
+	return a, err
 }
 
 // alarmRecord returns the record with which an entity of another stream has set a distant deadline.
@@ -179,10 +184,4 @@ func copyToKeys(ctx context.Context, log *runtime.Stream, r evtlog.Record, n int
 		}
 	}
 	return log.ArchiveAndTrim(ctx)
-}
-
-// retainedMemory is memoryInUse without pooled buffers, which survive one garbage collection.
-func retainedMemory() int64 {
-	goruntime.GC()
-	return memoryInUse()
 }

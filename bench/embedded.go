@@ -1,107 +1,66 @@
 package main
 
 import (
-	"context"
-	"math/rand/v2"
-	"strconv"
+	"slices"
 	"time"
-
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/runtime"
-	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// warmUpCallers exceeds entityCallers, because larger batches shorten the unmeasured warm-up.
-const warmUpCallers = 512
+// plainCommands is the workload that the peers also run, and the baseline of the embedded-mix rows.
+var plainCommands = commandLoad{keys: 10_000, concurrent: 3 * time.Second, solo: time.Second}
 
-// commandLoad is the workload of the embedded rows. Each key receives its first event before the
-// clock starts, and then commands go to random keys. The phases are limited by time, because the
-// systems differ widely in speed. measureCommands in bench/peers must do the same work.
-type commandLoad struct {
-	keys int
-	// concurrent is how long entityCallers callers send commands, and solo is how long a single
-	// caller does so afterwards.
-	concurrent, solo time.Duration
-}
+const commandRate, commandLatency = "commands/s", "µs (p50)"
+
+func soloLatency(s sample) float64 { return s.soloP50 }
 
 func embeddedBenchmarks() []benchmark {
-	load := commandLoad{keys: 10_000, concurrent: 3 * time.Second, solo: time.Second}
-	product := &side{measure: settled(load.onEvtlog)}
-	synced := &side{measure: load.onPeer("jetstream-commands", "-sync", "always")}
-	unsynced := &side{measure: load.onPeer("jetstream-commands", "-sync", "default")}
-	sqlite := &side{measure: load.onPeer("sqlite-commands")}
-	batched := &side{measure: load.onPeer("sqlite-batched-commands")}
+	plain := &side{measure: settled(plainCommands.onEvtlog)}
+	return []benchmark{
+		combinePairings(slices.Concat(peerPairings(plain), mixPairings(plain))...),
+		slowDiskBenchmark(),
+		comparison{
+			name: "embedded-keys", against: "100 keys", unit: commandRate, target: atLeast(0.7),
+			limit:   settled(commandLoad{keys: 100, concurrent: plainCommands.concurrent}.onEvtlog),
+			product: settled(commandLoad{keys: 100_000, concurrent: plainCommands.concurrent}.onEvtlog),
+		}.asBenchmark(),
+	}
+}
+
+// peerPairings compares plain commands with the same work on other systems.
+func peerPairings(plain *side) []pairing {
+	synced := &side{measure: plainCommands.onPeer("jetstream-commands", "-sync", "always")}
+	unsynced := &side{measure: plainCommands.onPeer("jetstream-commands", "-sync", "default")}
+	sqlite := &side{measure: plainCommands.onPeer("sqlite-commands")}
+	batched := &side{measure: plainCommands.onPeer("sqlite-batched-commands")}
 	const (
 		vsSynced  = "embedded JetStream, both sync each write"
 		vsDefault = "embedded JetStream's default, synced each 2 minutes"
 		vsSQLite  = "SQLite, one transaction for each command"
 		vsBatched = "SQLite, concurrent commands share a transaction"
-		rate      = "commands/s"
-		latency   = "µs (p50)"
 	)
-	solo := func(s sample) float64 { return s.soloP50 }
-	return []benchmark{
-		combinePairings(
-			pairing{comparison{name: "embedded-commands", against: vsSynced, unit: rate, target: atLeast(5)}, product, synced},
-			pairing{comparison{name: "embedded-commands-vs-sqlite", against: vsSQLite, unit: rate, informative: true}, product, sqlite},
-			pairing{comparison{name: "embedded-commands-vs-batched", against: vsBatched, unit: rate, informative: true}, product, batched},
-			pairing{comparison{name: "embedded-commands-vs-default", against: vsDefault, unit: rate, informative: true}, product, unsynced},
-			pairing{comparison{name: "embedded-latency", against: vsSynced, unit: latency, metric: solo, target: atMost(2.5)}, product, synced},
-			pairing{comparison{name: "embedded-latency-vs-sqlite", against: vsSQLite, unit: latency, metric: solo, informative: true}, product, sqlite},
-			pairing{comparison{name: "embedded-latency-vs-default", against: vsDefault, unit: latency, metric: solo, informative: true}, product, unsynced},
-		),
-		comparison{
-			name: "embedded-keys", against: "100 keys", unit: rate, target: atLeast(0.7),
-			limit:   settled(commandLoad{keys: 100, concurrent: load.concurrent}.onEvtlog),
-			product: settled(commandLoad{keys: 100_000, concurrent: load.concurrent}.onEvtlog),
-		}.asBenchmark(),
+	return []pairing{
+		{comparison{name: "embedded-commands", against: vsSynced, unit: commandRate, target: atLeast(7)}, plain, synced},
+		{comparison{name: "embedded-commands-vs-batched", against: vsBatched, unit: commandRate, target: atLeast(1.2)}, plain, batched},
+		{comparison{name: "embedded-commands-vs-sqlite", against: vsSQLite, unit: commandRate, informative: true}, plain, sqlite},
+		{comparison{name: "embedded-commands-vs-default", against: vsDefault, unit: commandRate, informative: true}, plain, unsynced},
+		{comparison{name: "embedded-latency", against: vsSynced, unit: commandLatency, metric: soloLatency, target: atMost(1)}, plain, synced},
+		{comparison{name: "embedded-latency-vs-sqlite", against: vsSQLite, unit: commandLatency, metric: soloLatency, target: atMost(1.25)}, plain, sqlite},
+		{comparison{name: "embedded-latency-vs-default", against: vsDefault, unit: commandLatency, metric: soloLatency, informative: true}, plain, unsynced},
 	}
 }
 
-// scaled returns the load, reduced if the run is quick.
-func (l commandLoad) scaled(e *env) commandLoad {
-	divisor := time.Duration(e.pick(1, 16))
-	return commandLoad{keys: e.scale(l.keys), concurrent: l.concurrent / divisor, solo: l.solo / divisor}
-}
-
-func (l commandLoad) onPeer(work string, flags ...string) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		load := l.scaled(e)
-		sizes := []string{"-key-count", strconv.Itoa(load.keys), "-concurrent", load.concurrent.String(), "-solo", load.solo.String()}
-		return e.runPeer(ctx, work, "", 0, entityCallers, append(sizes, flags...)...)
+// mixPairings compares what applications do with plain commands.
+func mixPairings(plain *side) []pairing {
+	keys, d := plainCommands.keys, plainCommands.concurrent
+	read := &side{measure: settled(commandLoad{keys: keys, concurrent: d, readers: true}.onEvtlog)}
+	spread := &side{measure: settled(commandLoad{keys: keys, concurrent: d, streams: 8}.onEvtlog)}
+	// Two rows share this side, because its warm-up takes longer than their measurements.
+	large := &side{measure: settled(commandLoad{keys: 10 * keys, concurrent: d, passivate: true, creating: d}.onEvtlog)}
+	newKeys := func(s sample) sample { return *s.newKeys }
+	const against = "plain commands"
+	return []pairing{
+		{comparison{name: "embedded-mix", against: against, unit: commandRate, target: atLeast(0.45)}, read, plain},
+		{comparison{name: "embedded-mix-new-keys", against: against, unit: commandRate, phase: newKeys, target: atLeast(0.3)}, large, plain},
+		{comparison{name: "embedded-mix-passivated", against: against, unit: commandRate, target: atLeast(0.2)}, large, plain},
+		{comparison{name: "embedded-mix-streams", against: against, unit: commandRate, informative: true}, spread, plain},
 	}
-}
-
-func (l commandLoad) onEvtlog(ctx context.Context, e *env) (sample, error) {
-	return e.inDirectory(ctx, func(_ *runtime.Runtime, log *runtime.Stream) (sample, error) {
-		return l.scaled(e).onStream(ctx, e, log)
-	})
-}
-
-func (l commandLoad) onStream(ctx context.Context, e *env, log *runtime.Stream) (sample, error) {
-	boards, err := entity.Start(ctx, log, entity.Config[board, any]{Apply: (*board).apply, Types: moveTypes, MaxActive: l.keys})
-	if err != nil {
-		return sample{}, err
-	}
-	keys := matchKeys(l.keys)
-	moveIn := func(match int) error {
-		_, err := boards.Do(ctx, keys[match], move)
-		return err
-	}
-	err = distribute(l.keys, warmUpCallers, func(_, match int) error { return moveIn(match) })
-	if err != nil {
-		return sample{}, err
-	}
-	command := func() error { return moveIn(rand.IntN(l.keys)) }
-	s, err := e.measureFor(l.concurrent, entityCallers, command)
-	if err != nil {
-		return sample{}, err
-	}
-	solo, err := e.measureFor(l.solo, 1, command)
-	if err != nil {
-		return sample{}, err
-	}
-	s.soloP50 = solo.p50
-	stored, err := countWindow(ctx, log, evtlog.Window{})
-	return s, checkCount(stored, l.keys+s.records+solo.records, err)
 }

@@ -33,6 +33,12 @@ type env struct {
 	peers, evtlog func() (string, error)
 	// nameCounter supplies the suffixes for uniqueName.
 	nameCounter *atomic.Int64
+	// profileCounter numbers the files of -cpuprofile.
+	profileCounter *atomic.Int64
+}
+
+func newEnvWithoutRedis(o options, progress io.Writer, dir string) *env {
+	return &env{options: o, progress: progress, dir: dir, nameCounter: new(atomic.Int64), profileCounter: new(atomic.Int64)}
 }
 
 func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
@@ -45,7 +51,7 @@ func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &env{options: o, progress: progress, dir: dir, nameCounter: new(atomic.Int64)}
+	e := newEnvWithoutRedis(o, progress, dir)
 	e.peers = sync.OnceValues(func() (string, error) { return buildPeers(ctx, dir) })
 	e.evtlog = sync.OnceValues(func() (string, error) { return buildEvtlog(ctx, dir) })
 	if err := e.startRedis("--appendonly", "no"); err != nil {
@@ -55,22 +61,16 @@ func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
 	return e, nil
 }
 
-// withRedis returns a copy of e with a separate directory and redis-server, which is started with
-// the given persistence flags. The caller must close the copy.
-func (e *env) withRedis(persistence ...string) (*env, error) {
+// withSyncedRedis returns a copy of e with a separate directory and redis-server, which syncs its
+// append-only file each second. The caller must close the copy.
+func (e *env) withSyncedRedis() (*env, error) {
 	dir, err := e.makeDir("redis")
 	if err != nil {
 		return nil, err
 	}
 	own := *e
 	own.dir = dir
-	return &own, own.startRedis(persistence...)
-}
-
-// withSyncedRedis is like withRedis, but enables the append-only file. appendfsync is "everysec" or
-// "always".
-func (e *env) withSyncedRedis(appendfsync string) (*env, error) {
-	return e.withRedis("--appendonly", "yes", "--appendfsync", appendfsync)
+	return &own, own.startRedis("--appendonly", "yes", "--appendfsync", "everysec")
 }
 
 func (e *env) startRedis(persistence ...string) error {
@@ -145,18 +145,12 @@ func (e *env) makeDir(prefix string) (string, error) {
 
 func (e *env) path(name string) string { return filepath.Join(e.dir, name) }
 
-// scale returns records unchanged in a full run, and a sixteenth of it with -quick. A reduced count
-// above 1,000 is rounded down to whole thousands, because the JetStream consumer would otherwise
-// wait for the rest of its last batch.
+// scale returns records unchanged in a full run, and a sixteenth of it with -quick.
 func (e *env) scale(records int) int {
 	if !e.quick {
 		return records
 	}
-	records /= 16
-	if records >= 1000 {
-		records -= records % 1000
-	}
-	return max(1, records)
+	return max(1, records/16)
 }
 
 // pick returns quick if the -quick flag is set, and full otherwise.
@@ -168,6 +162,9 @@ func (e *env) pick(full, quick int) int {
 }
 
 const queue = "bench"
+
+// batchRecords is the argument of runtime.Batch in the rows whose appends do not wait for the archive.
+const batchRecords = 10_000
 
 // streamOf returns the full name of a benchmark stream, and redisKey returns its key in Redis.
 func streamOf(name string) evtlog.StreamName { return evtlog.StreamName(queue + "/" + name) }
@@ -194,18 +191,14 @@ func xadd(key string) []string {
 // fill empties Redis, appends n records to a new stream, and returns the stream's name. Both sides
 // of a read benchmark use fill, so that they read the same data.
 func (e *env) fill(ctx context.Context, n int) (string, error) {
-	return e.fillWith(ctx, n, gameEvent)
-}
-
-func (e *env) fillWith(ctx context.Context, n int, record func(int) []evtlog.Field) (string, error) {
 	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return "", err
 	}
-	return name, e.fillStream(ctx, name, n, record)
+	return name, e.fillStream(ctx, name, n)
 }
 
-func (e *env) fillStream(ctx context.Context, name string, n int, record func(int) []evtlog.Field) error {
+func (e *env) fillStream(ctx context.Context, name string, n int) error {
 	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
 	if err != nil {
 		return err
@@ -215,7 +208,7 @@ func (e *env) fillStream(ctx context.Context, name string, n int, record func(in
 	for left := n; left > 0; {
 		size := min(left, len(batch))
 		for i := range size {
-			batch[i] = record(n - left + i)
+			batch[i] = gameEvent(n - left + i)
 		}
 		if _, err := log.AppendBatch(ctx, batch[:size]...); err != nil {
 			return fmt.Errorf("fill a stream: %w", err)

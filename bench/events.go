@@ -49,11 +49,6 @@ func webhookBytes() int {
 	return total / webhookVariety
 }
 
-// webhookRecord returns event n as a record without a key.
-func webhookRecord(n int) []evtlog.Field {
-	return []evtlog.Field{evtlog.F(evtlog.DataField, webhook(n))}
-}
-
 // keyedWebhook returns event n as a record with a key.
 func keyedWebhook(n int, key string) []evtlog.Field {
 	return []evtlog.Field{evtlog.F(evtlog.KeyField, key), evtlog.F(evtlog.DataField, webhook(n))}
@@ -154,27 +149,20 @@ func randomLike(c byte, r *rand.Rand) byte {
 // so compression cannot benefit from duplicates.
 const gameEventVariety = 1 << 15
 
-var (
-	// gameEvent returns the fields of record n, which belongs to one of 1,000 games and is about as
-	// large as smallRecord.
-	gameEvent = gameEvents("game")
-	// keyedGameEvent is like gameEvent, but uses the game as the record's key.
-	keyedGameEvent = gameEvents(evtlog.KeyField)
-)
+// gameEvent returns the fields of record n, which belongs to one of 1,000 games and is about as
+// large as smallRecord.
+func gameEvent(n int) []evtlog.Field { return gameEvents()[n%gameEventVariety] }
 
-func gameEvents(gameField string) func(n int) []evtlog.Field {
-	all := sync.OnceValue(func() (all [][]evtlog.Field) {
-		r := newRand(0)
-		for range gameEventVariety {
-			payload := fmt.Sprintf(`{"player":%d,"x":%d,"y":%d,"hp":%d}`, 10_000+r.IntN(90_000), 100+r.IntN(900), 100+r.IntN(900), 10+r.IntN(90))
-			all = append(all, []evtlog.Field{
-				evtlog.F("event", oneOf(r, "scored", "joined", "missed", "passed", "traded")), evtlog.F(gameField, uuid(newRand(r.IntN(1000)))), evtlog.F("payload", payload),
-			})
-		}
-		return all
-	})
-	return func(n int) []evtlog.Field { return all()[n%gameEventVariety] }
-}
+var gameEvents = sync.OnceValue(func() (all [][]evtlog.Field) {
+	r := newRand(0)
+	for range gameEventVariety {
+		payload := fmt.Sprintf(`{"player":%d,"x":%d,"y":%d,"hp":%d}`, 10_000+r.IntN(90_000), 100+r.IntN(900), 100+r.IntN(900), 10+r.IntN(90))
+		all = append(all, []evtlog.Field{
+			evtlog.F("event", oneOf(r, "scored", "joined", "missed", "passed", "traded")), evtlog.F("game", uuid(newRand(r.IntN(1000)))), evtlog.F("payload", payload),
+		})
+	}
+	return all
+})
 
 // orderJSON returns event n of a shop with 100,000 customers and 500 products.
 func orderJSON(n int) string {

@@ -18,7 +18,7 @@ func TestWebhooksAreLikeRealEvents(t *testing.T) {
 		if !json.Valid([]byte(webhook(n))) {
 			t.Fatalf("event %d is not JSON: %s", n, webhook(n))
 		}
-		records[n] = evtlog.Record{ID: recordID(n + 1), Fields: webhookRecord(n)}
+		records[n] = evtlog.Record{ID: recordID(n + 1), Fields: []evtlog.Field{evtlog.F(evtlog.DataField, webhook(n))}}
 		size += len(webhook(n))
 	}
 	blocks, err := block.Encode(servedStream, evtlog.ID{}, records)

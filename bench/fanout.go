@@ -12,9 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/demo/child"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
-	"github.com/evtlog/evtlog/internal/testing/freeport"
 )
 
 const (
@@ -32,29 +30,16 @@ type arrival struct {
 }
 
 func fanOutBenchmark() benchmark {
-	served := &side{measure: settled(measureServedFanOut)}
-	broadcast := &side{measure: settled(measureBroadcastFanOut)}
-	p99 := func(s sample) float64 { return s.p99 / 1000 }
-	return combinePairings(
-		pairing{comparison{name: "serve-fanout", unit: "ms (p99)", target: atMost(50), metric: p99}, served, nil},
-		pairing{comparison{name: "serve-fanout-vs-broadcast", against: "a server that only copies bytes", unit: "ms (p99)", informative: true, metric: p99}, served, broadcast},
-	)
+	return comparison{
+		name: "serve-fanout", unit: "ms (p99)", target: atMost(50), product: settled(measureServedFanOut),
+		metric: func(s sample) float64 { return s.p99 / 1000 },
+	}.asBenchmark()
 }
 
 func measureServedFanOut(ctx context.Context, e *env) (sample, error) {
 	events := e.scale(fanOutEvents)
-	return e.serveEmpty(ctx, serveConfig{}, events+1, func(address string) (sample, error) {
+	return e.serveEmpty(ctx, events+1, func(address string) (sample, error) {
 		return e.fanOut(ctx, address, events)
-	})
-}
-
-func measureBroadcastFanOut(ctx context.Context, e *env) (sample, error) {
-	address, err := freeport.Address()
-	if err != nil {
-		return sample{}, err
-	}
-	return whileRunning(ctx, child.Self("broadcast", address), address, func(address string) (sample, error) {
-		return e.fanOut(ctx, address, e.scale(fanOutEvents))
 	})
 }
 

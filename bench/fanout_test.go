@@ -1,22 +1,9 @@
 package main
 
 import (
-	"context"
-	"net/http/httptest"
 	"strings"
 	"testing"
 )
-
-func TestFanOutCanBeMeasuredOnTheBroadcaster(t *testing.T) {
-	server := httptest.NewServer(newBroadcaster())
-	defer server.Close()
-	s := measureOnce(t, func(ctx context.Context, e *env) (sample, error) {
-		return e.fanOut(ctx, server.Listener.Addr().String(), 5)
-	})
-	if s.p99 <= 0 {
-		t.Errorf("the sample is %+v", s)
-	}
-}
 
 func TestFollowerFindsOffsetsOnlyAtTheStartOfALine(t *testing.T) {
 	body := strings.Repeat("x", readBuffer) + "id:z\nid:a\n\nid:b\n"

@@ -60,7 +60,7 @@ func exponent(points []Point, metric func(Point) float64) float64 {
 func (p Point) cost() float64   { return p.Cost }
 func (p Point) memory() float64 { return p.Memory }
 
-// A series is a benchmark for the -growth flag. It repeats one measurement at increasing sizes, to
+// A series is a growth benchmark. It repeats one measurement at increasing sizes, to
 // show that the cost of a unit of work stays constant.
 type series struct {
 	name string
@@ -215,8 +215,8 @@ func heapInUse() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// growthWindows is the number of ranges that are read at each archive size.
-const growthWindows = 1000
+// At each archive size, growthWindows ranges of windowRecords records are read.
+const growthWindows, windowRecords = 1000, 100
 
 // runArchiveGrowth measures appends to an archive file, and short range reads, as the file grows.
 func runArchiveGrowth(ctx context.Context, e *env) ([]Row, error) {

@@ -1,18 +1,12 @@
 package main
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"math"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 )
-
-// headlineRuns is the number of reports that "scripts/bench.sh headline" records.
-const headlineRuns = 5
 
 // A headlineTable is a published table. Its intro ends with the names of the columns.
 type headlineTable struct {
@@ -38,6 +32,8 @@ divided by the other figure, so a higher ratio favours evtlog for throughput, an
 			{"embedded-latency", "Median latency, one caller", "JetStream, syncing every write", " µs"},
 			{"embedded-latency-vs-sqlite", "Median latency, one caller", "SQLite", " µs"},
 			{"embedded-latency-vs-default", "Median latency, one caller", "JetStream's default", " µs"},
+			{"embedded-slow-disk", "Throughput, 2 ms added to each sync", "SQLite, batched transactions", "/s"},
+			{"embedded-slow-disk-latency", "Median latency, 2 ms added to each sync", "SQLite, batched transactions", " µs"},
 			{"embedded-keys", "Throughput, 100,000 keys", "evtlog with 100 keys", "/s"},
 		},
 	},
@@ -58,92 +54,26 @@ divided by the other figure, so a higher ratio favours evtlog for throughput, an
 
 const headlineMethod = `Each figure is the median of five runs on a %d-core machine. The machine's speed varies, so the ratio compares measurements from the same run,
 and can differ from the quotient of the two medians. The range shows the lowest and the highest ratio of the five runs.
+The ratios depend on the machine too: with slower cores and the same disk, they shift against evtlog.
 `
 
-// headline contains the results that the README and the manual publish.
-type headline struct {
-	cores int
-	rows  map[string]results
-}
-
-// results contains the values of one row in each run.
-type results struct{ product, limit, ratio []float64 }
-
-func headlinePath(dir string, run int) string {
-	return filepath.Join(dir, fmt.Sprintf("headline-%d.json", run+1))
-}
-
-// readHeadline reads the recorded runs in dir. It fails unless each run has every published row.
-func readHeadline(dir string) (headline, error) {
-	h := headline{rows: map[string]results{}}
-	for run := range headlineRuns {
-		path := headlinePath(dir, run)
-		report, err := readReport(path)
-		if err != nil {
-			return h, err
-		}
-		if err := h.add(report); err != nil {
-			return h, fmt.Errorf("%s: %w", path, err)
-		}
-	}
-	return h, nil
-}
-
-func (h *headline) add(report Report) error {
-	h.cores = report.Host.Cores
-	for _, name := range headlineNames() {
-		i := slices.IndexFunc(report.Rows, func(r Row) bool { return r.Name == name && r.Limit > 0 })
-		if i < 0 {
-			return fmt.Errorf("the row %s has no figures; run scripts/bench.sh headline on an idle machine", name)
-		}
-		r := h.rows[name]
-		r.product = append(r.product, report.Rows[i].Product)
-		r.limit = append(r.limit, report.Rows[i].Limit)
-		r.ratio = append(r.ratio, report.Rows[i].Ratio)
-		h.rows[name] = r
-	}
-	return nil
-}
-
-func headlineNames() (names []string) {
-	for _, table := range headlineTables {
-		for _, row := range table.rows {
-			names = append(names, row.name)
-		}
-	}
-	return names
-}
-
-// showHeadline prints the tables or the chart for the recorded runs in dir.
-func showHeadline(out io.Writer, format, dir string) error {
-	h, err := readHeadline(dir)
-	if err != nil {
-		return err
-	}
-	switch format {
-	case "md":
-		_, err = io.WriteString(out, h.tables())
-	case "svg":
-		_, err = out.Write(h.chart())
-	default:
-		err = errors.New("-headline needs -o md or -o svg")
-	}
-	return err
-}
-
-// tables returns the published tables as Markdown.
-func (h headline) tables() string {
+// headline returns the tables of the README as Markdown. It omits rows that have not been recorded.
+func (all results) headline() string {
 	var b strings.Builder
 	for _, table := range headlineTables {
 		b.WriteString(table.intro + "\n|---|---|--:|--:|--:|\n")
 		for _, row := range table.rows {
-			r := h.rows[row.name]
+			r := all.row(row.name)
+			ratios := r.ratios()
+			if len(ratios) == 0 {
+				continue
+			}
 			fmt.Fprintf(&b, "| %s | %s | %s | %s | %.2f (%.2f–%.2f) |\n", row.workload, row.detail,
-				formatMedian(r.product)+row.suffix, formatMedian(r.limit)+row.suffix, median(r.ratio), slices.Min(r.ratio), slices.Max(r.ratio))
+				formatMedian(r.Rounds)+row.suffix, formatMedian(r.LimitRounds)+row.suffix, r.Ratio, slices.Min(ratios), slices.Max(ratios))
 		}
 		b.WriteString("\n")
 	}
-	fmt.Fprintf(&b, headlineMethod, h.cores)
+	fmt.Fprintf(&b, headlineMethod, all.cores())
 	return b.String()
 }
 

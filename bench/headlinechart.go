@@ -23,25 +23,25 @@ type bar struct {
 }
 
 // chart returns an SVG image of the embedded rows.
-func (h headline) chart() []byte {
+func (all results) chart() []byte {
 	const synced, unsynced = "NATS JetStream, syncing every write", "JetStream's default (replies before sync)"
 	throughput := []bar{
-		{"evtlog", colourMet, h.rows["embedded-commands"].product},
-		{synced, colourNone, h.rows["embedded-commands"].limit},
-		{"SQLite", colourNone, h.rows["embedded-commands-vs-sqlite"].limit},
-		{"SQLite, batched transactions", colourNone, h.rows["embedded-commands-vs-batched"].limit},
-		{unsynced, colourUnsynced, h.rows["embedded-commands-vs-default"].limit},
+		{"evtlog", colourMet, all.row("embedded-commands").Rounds},
+		{synced, colourNone, all.row("embedded-commands").LimitRounds},
+		{"SQLite", colourNone, all.row("embedded-commands-vs-sqlite").LimitRounds},
+		{"SQLite, batched transactions", colourNone, all.row("embedded-commands-vs-batched").LimitRounds},
+		{unsynced, colourUnsynced, all.row("embedded-commands-vs-default").LimitRounds},
 	}
 	latency := []bar{
-		{"evtlog", colourMet, h.rows["embedded-latency"].product},
-		{synced, colourNone, h.rows["embedded-latency"].limit},
-		{"SQLite", colourNone, h.rows["embedded-latency-vs-sqlite"].limit},
-		{unsynced, colourUnsynced, h.rows["embedded-latency-vs-default"].limit},
+		{"evtlog", colourMet, all.row("embedded-latency").Rounds},
+		{synced, colourNone, all.row("embedded-latency").LimitRounds},
+		{"SQLite", colourNone, all.row("embedded-latency-vs-sqlite").LimitRounds},
+		{unsynced, colourUnsynced, all.row("embedded-latency-vs-default").LimitRounds},
 	}
 	var panels drawing
 	y := panels.bars(margin+2*barPitch, "Commands per second with 64 callers (higher is better)", throughput)
 	y = panels.bars(y+barPitch, "Median latency of one caller in microseconds (lower is better)", latency)
-	panels.caption(y, []string{fmt.Sprintf("Bars show the median of five runs on a %d-core machine, and lines show the range.", h.cores)})
+	panels.text(margin, y+captionGap, "start", "normal", fmt.Sprintf("Bars show the median of five runs on a %d-core machine, and lines show the range.", all.cores()))
 
 	var d drawing
 	d.open(int(y)+captionGap+margin, 17, "Embedded in a Go program: each command stores one event for one of 10,000 keys")

@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -21,7 +18,6 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/s3"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/runtime"
@@ -42,23 +38,15 @@ const (
 	historyBatch = 1000
 )
 
-// Parameters of the row cold-readers. A page of coldPage records is about as large as a response of
-// the HTTP API.
-const (
-	coldReaders = 8
-	coldEvents  = 32_000
-	coldPage    = 500
-)
-
 // longHistory is a large stream that is written directly to an archive file, bypassing Redis, and
-// is optionally uploaded to a bucket. Rows with "cold" in their names read from the bucket.
+// is optionally uploaded to a bucket.
 type longHistory struct {
 	events int
 	file   *archivefile.File
 	bucket *distantBucket
 }
 
-// runHistory measures the rows key-history, key-history-cold and cold-readers. They share one
+// runHistory measures the rows key-history and key-history-cold. They share one
 // stream, because writing the stream takes minutes.
 func runHistory(ctx context.Context, e *env) ([]Row, error) {
 	path := e.path("history.db")
@@ -69,7 +57,7 @@ func runHistory(ctx context.Context, e *env) ([]Row, error) {
 	}
 	defer file.Close()
 	h := &longHistory{events: e.scale(historyEvents), file: file}
-	if e.wants("key-history-cold") || e.wants("cold-readers") {
+	if e.wants("key-history-cold") {
 		h.bucket = startDistantBucket()
 		defer h.bucket.close()
 	}
@@ -90,9 +78,8 @@ func runHistory(ctx context.Context, e *env) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	inBucket.Note += fmt.Sprintf("; %d requests for each key", h.bucket.takeTraffic().requests/probedKeys)
-	readers, err := h.readConcurrently(ctx, e)
-	return []Row{inFile, inBucket, readers}, err
+	inBucket.Note += fmt.Sprintf("; %d requests for each key", h.bucket.requests.Load()/probedKeys)
+	return []Row{inFile, inBucket}, nil
 }
 
 // historyID returns the ID of event n, counting from 1.
@@ -182,7 +169,7 @@ func withReader(ctx context.Context, e *env, open func() (archive.Archive, error
 	if err != nil {
 		return err
 	}
-	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: historyStream, Archive: store, ReadOnly: true}}})
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: historyStream, Archive: store, Durability: runtime.Batch(batchRecords), ReadOnly: true}}})
 	if err != nil {
 		return err
 	}
@@ -209,77 +196,25 @@ func (h *longHistory) readKeys(ctx context.Context, e *env, name string, goal ta
 	return row.withResult(row.Product, goal), nil
 }
 
-// readConcurrently runs several readers that page through different parts of the bucket. The row
-// compares the bytes that they fetch with the size of the objects that contain their records.
-func (h *longHistory) readConcurrently(ctx context.Context, e *env) (Row, error) {
-	events, windows := e.scale(coldEvents), make([]evtlog.Window, coldReaders)
-	for i := range windows {
-		from := 1 + i*h.events/coldReaders
-		windows[i] = evtlog.Window{After: historyID(from), To: historyID(from + events), Limit: coldPage}
-	}
-	h.bucket.takeTraffic() // reset the counters
-	err := withReader(ctx, e, h.openUncached, func(log *runtime.Stream) error {
-		return inParallel(coldReaders, func(i int) error {
-			n, err := countInPages(ctx, log, windows[i])
-			return checkCount(n, events, err)
-		})
-	})
-	t := h.bucket.takeTraffic()
-	row := Row{
-		Name: "cold-readers", Against: "the objects that they cross", Unit: "MB fetched",
-		Product: float64(t.bytes) / 1e6, Limit: float64(t.crossedBytes(windows)) / 1e6,
-		Note: fmt.Sprintf("%d readers of %d records each, in pages of %d; %d requests", coldReaders, events, coldPage, t.requests),
-	}
-	return row.withResult(ratio(row.Product, row.Limit), atMost(1.5)), err
-}
-
-// countInPages reads w in pages of w.Limit records, and returns the total number of records.
-func countInPages(ctx context.Context, log *runtime.Stream, w evtlog.Window) (n int, err error) {
-	for w.After.Less(w.To) {
-		before := n
-		for r, err := range log.Read(ctx, w) {
-			if err != nil {
-				return n, err
-			}
-			w.After = r.ID
-			n++
-		}
-		if n == before {
-			break
-		}
-	}
-	return n, nil
-}
-
 // bucketDelay is the simulated network latency of each request to a distantBucket.
 const bucketDelay = 30 * time.Millisecond
 
 // distantBucket is an S3 server in this process, behind a proxy that delays and counts the requests.
 type distantBucket struct {
-	s3    *s3test.Server
-	proxy *httptest.Server
-
-	mu       sync.Mutex
-	counters bucketTraffic
-}
-
-// bucketTraffic counts all requests to a bucket, and the bytes downloaded from its Parquet objects.
-type bucketTraffic struct {
-	requests, bytes int64
-	// sizes stores the full size of each object that was read, keyed by the ID that precedes the
-	// object's first record.
-	sizes map[evtid.ID]int64
+	s3       *s3test.Server
+	proxy    *httptest.Server
+	requests atomic.Int64
 }
 
 func startDistantBucket() *distantBucket {
-	b := &distantBucket{s3: s3test.Start(), counters: bucketTraffic{sizes: map[evtid.ID]int64{}}}
+	b := &distantBucket{s3: s3test.Start()}
 	_, address, _ := strings.Cut(b.s3.URL, "http://")
 	b.proxy = httptest.NewServer(&httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
+			b.requests.Add(1)
 			time.Sleep(bucketDelay)
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", address
 		},
-		ModifyResponse: b.count,
 	})
 	return b
 }
@@ -296,42 +231,3 @@ func (b *distantBucket) url() string {
 }
 
 func (b *distantBucket) directURL() string { return b.s3.URL }
-
-func (b *distantBucket) count(reply *http.Response) (err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.counters.requests++
-	_, name, _ := strings.Cut(reply.Request.URL.Path, "/"+queue+"/")
-	_, after, isObject := segment.ParseName(queue + "/" + name)
-	if !isObject || reply.Request.Method != http.MethodGet || reply.StatusCode >= http.StatusMultipleChoices {
-		return nil
-	}
-	size := reply.ContentLength
-	b.counters.bytes += size
-	if _, whole, isPart := strings.Cut(reply.Header.Get("Content-Range"), "/"); isPart {
-		size, err = strconv.ParseInt(whole, 10, 64)
-	}
-	b.counters.sizes[after] = size
-	return err
-}
-
-// takeTraffic returns the traffic counters and resets them.
-func (b *distantBucket) takeTraffic() bucketTraffic {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	seen := b.counters
-	b.counters = bucketTraffic{sizes: map[evtid.ID]int64{}}
-	return seen
-}
-
-// crossedBytes returns the total size of the objects that overlap at least one of the windows.
-func (t bucketTraffic) crossedBytes(windows []evtlog.Window) (bytes int64) {
-	end := evtid.Max
-	for _, after := range slices.Backward(slices.SortedFunc(maps.Keys(t.sizes), evtid.ID.Compare)) {
-		if slices.ContainsFunc(windows, func(w evtlog.Window) bool { return after.Less(w.To) && w.After.Less(end) }) {
-			bytes += t.sizes[after]
-		}
-		end = after
-	}
-	return bytes
-}

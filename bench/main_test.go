@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -62,11 +61,11 @@ func TestParseStat(t *testing.T) {
 }
 
 func TestSelectBenchmarks(t *testing.T) {
-	benchmarks := catalogue(options{})
+	benchmarks := catalogue()
 	for only, want := range map[string][]string{
-		"append-1":          {"append-1"},
+		"serve-*":           {"serve-post", "serve-get", "serve-fanout"},
 		"consume,append-64": {"append-64", "consume"},
-		"cold-readers":      {"key-history"},
+		"key-history-cold":  {"key-history"},
 	} {
 		got, err := selectBenchmarks(benchmarks, options{only: only})
 		if err != nil {
@@ -80,7 +79,7 @@ func TestSelectBenchmarks(t *testing.T) {
 			t.Errorf("-only %s runs %v, want %v", only, first, want)
 		}
 	}
-	if _, err := selectBenchmarks(benchmarks, options{only: "append-1,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "failover") {
+	if _, err := selectBenchmarks(benchmarks, options{only: "append-64,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "failover") {
 		t.Errorf("an unknown row gave %v", err)
 	}
 }
@@ -91,7 +90,7 @@ func TestRowNamesAreUniqueAndDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen := map[string]bool{}
-	for _, c := range slices.Concat(catalogue(options{}), catalogue(options{growth: true})) {
+	for _, c := range catalogue() {
 		for _, name := range c.names {
 			if seen[name] {
 				t.Errorf("row %s is there twice", name)
@@ -116,25 +115,21 @@ func TestFailedBenchmarkFailsAllItsRows(t *testing.T) {
 }
 
 func TestInvalidFlagsAreRejected(t *testing.T) {
-	for _, args := range [][]string{{"-o", "pdf"}, {"-nonsense"}, {"-only", "nonsense"}} {
+	for _, args := range [][]string{{"-o", "pdf"}, {"-record", "-quick"}, {"-nonsense"}, {"-only", "nonsense"}} {
 		if err := run(context.Background(), args, io.Discard, io.Discard); err == nil {
 			t.Errorf("%v was accepted", args)
 		}
 	}
 }
 
-func TestRecordedReportCanBePrinted(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "run.json")
+func TestReportCanBePrinted(t *testing.T) {
 	want := Report{Host: Host{CPU: "a CPU", Redis: "7.0.15"}, Rows: []Row{
 		Row{Name: "append-1", Product: 9, Limit: 10}.withResult(0.9, atLeast(0.95)),
 		{Name: "consume", Error: "no disk"},
 	}}
-	if err := writeReport(path, want); err != nil {
-		t.Fatal(err)
-	}
 	shown := func(format string) string {
 		var out bytes.Buffer
-		if err := run(t.Context(), []string{"-from", path, "-o", format}, &out, io.Discard); err != nil {
+		if err := show(&out, format, want); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()
@@ -148,11 +143,5 @@ func TestRecordedReportCanBePrinted(t *testing.T) {
 		if !strings.Contains(table, part) {
 			t.Errorf("the table lacks %q:\n%s", part, table)
 		}
-	}
-	if md := shown("md"); !strings.Contains(md, "| append-1 | 0.90 | ≥ 0.95 | NO | 9.0 | 10.0 |") || !strings.Contains(md, "| consume | | | failed |") {
-		t.Errorf("the document's table is\n%s", md)
-	}
-	if _, err := readReport(filepath.Join(t.TempDir(), "none.json")); err == nil {
-		t.Error("a report that is not there was read")
 	}
 }

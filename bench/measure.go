@@ -36,8 +36,8 @@ type comparison struct {
 	// metric extracts the value to compare from a sample. If it is nil, records per second are
 	// compared.
 	metric func(sample) float64
-	// note is optional text that is appended to the note of evtlog's sample.
-	note string
+	// phase selects a later phase from the sample of evtlog. It may be nil.
+	phase func(sample) sample
 }
 
 func (c comparison) asBenchmark() benchmark {
@@ -119,7 +119,13 @@ func measureInTurn(ctx context.Context, e *env, pairings []pairing) (rows []Row,
 		if metric == nil {
 			metric = sample.perSecond
 		}
-		rows = append(rows, p.row(samples[p.productSide], samples[p.limitSide], metric))
+		products := slices.Clone(samples[p.productSide])
+		if p.phase != nil {
+			for i, s := range products {
+				products[i] = p.phase(s)
+			}
+		}
+		rows = append(rows, p.row(products, samples[p.limitSide], metric))
 	}
 	return rows, nil
 }
@@ -143,7 +149,7 @@ func (p pairing) describe(s *side) string {
 // row summarizes the samples of all rounds. products[i] and limits[i] belong to the same round.
 func (c comparison) row(products, limits []sample, metric func(sample) float64) Row {
 	r := Row{
-		Name: c.name, Against: c.against, Unit: c.unit, Informative: c.informative, Note: joinNotes(products[0].note, c.note),
+		Name: c.name, Against: c.against, Unit: c.unit, Informative: c.informative, Note: products[0].note, Rounds: valuesOf(products, metric),
 		Product: medianOf(products, metric), P50: medianOf(products, sample.median), P99: medianOf(products, func(s sample) float64 { return s.p99 }),
 		Allocs:    medianOf(products, sample.allocsPerRecord),
 		Bytes:     medianOf(products, func(s sample) float64 { return s.perRecord(float64(s.bytes)) }),
@@ -154,38 +160,26 @@ func (c comparison) row(products, limits []sample, metric func(sample) float64) 
 		r.Unit = "records/s"
 	}
 	if len(limits) == 0 {
-		for _, s := range products {
-			r.Rounds = append(r.Rounds, metric(s))
-		}
 		return r.withResult(r.Product, c.target)
 	}
 	r.Limit, r.LimitP50 = medianOf(limits, metric), medianOf(limits, sample.median)
 	r.LimitP99 = medianOf(limits, func(s sample) float64 { return s.p99 })
 	r.LimitClientCPU = medianOf(limits, func(s sample) float64 { return s.perMillion(s.clientCPU) })
 	r.LimitServerCPU = medianOf(limits, func(s sample) float64 { return s.perMillion(s.serverCPU) })
-	for i := range products {
-		r.Rounds = append(r.Rounds, ratio(metric(products[i]), metric(limits[i])))
-	}
-	return r.withResult(median(r.Rounds), c.target)
+	r.LimitRounds = valuesOf(limits, metric)
+	return r.withResult(median(r.ratios()), c.target)
 }
 
-// medianOf returns the median of a metric over the samples.
-func medianOf(samples []sample, metric func(sample) float64) float64 {
-	var v []float64
+// valuesOf returns a metric of each sample.
+func valuesOf(samples []sample, metric func(sample) float64) (values []float64) {
 	for _, s := range samples {
-		v = append(v, metric(s))
+		values = append(values, metric(s))
 	}
-	return median(v)
+	return values
 }
 
-func joinNotes(a, b string) string {
-	switch {
-	case a == "":
-		return b
-	case b == "":
-		return a
-	}
-	return a + "; " + b
+func medianOf(samples []sample, metric func(sample) float64) float64 {
+	return median(valuesOf(samples, metric))
 }
 
 // A sample is the result of running a measurement once.
@@ -196,6 +190,8 @@ type sample struct {
 	p50, p99 float64
 	// soloP50 is the median latency in a separate phase with one caller (see commandLoad).
 	soloP50 float64
+	// newKeys is the sample of a separate phase that creates keys, if the commandLoad has that phase.
+	newKeys *sample
 	// allocs and bytes count the heap allocations of the whole process.
 	allocs, bytes uint64
 	// clientCPU is the CPU time of the process that ran the workload, and serverCPU is the CPU time
@@ -220,11 +216,6 @@ func (s sample) perRecord(v float64) float64 {
 // perMillion converts cpu to seconds per million records.
 func (s sample) perMillion(cpu time.Duration) float64 { return s.perRecord(cpu.Seconds()) * 1e6 }
 
-// percentOfCore returns cpu as a percentage of the sample's elapsed time.
-func (s sample) percentOfCore(cpu time.Duration) float64 {
-	return 100 * cpu.Seconds() / s.elapsed.Seconds()
-}
-
 // percentile returns the pth percentile of sorted in microseconds, or 0 if sorted is empty.
 func percentile(sorted []time.Duration, p int) float64 {
 	if len(sorted) == 0 {
@@ -241,10 +232,18 @@ func (s sample) withLatencies(latencies []time.Duration) sample {
 }
 
 // measure calls f, which processes the given number of records, and returns its elapsed time, CPU
-// time and allocations.
-func (e *env) measure(records int, f func() error) (sample, error) {
-	var before, after runtime.MemStats
+// time and allocations. With -cpuprofile, each call writes a profile.
+func (e *env) measure(records int, f func() error) (s sample, err error) {
 	runtime.GC()
+	err = withCPUProfile(e.nextProfile(""), func() (err error) {
+		s, err = e.cost(records, f)
+		return err
+	})
+	return s, err
+}
+
+func (e *env) cost(records int, f func() error) (sample, error) {
+	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	server, client, start := e.serverCPU(), ownCPU(), time.Now()
 	err := f()
@@ -324,10 +323,14 @@ func (e *env) measureCalls(records, callers int, call func() error) (sample, err
 }
 
 // measureFor repeats call in each of the concurrent callers until that caller has spent d.
-func (e *env) measureFor(d time.Duration, callers int, call func() error) (sample, error) {
+// The clock stops after finish, which may be nil. If d is zero, nothing is measured.
+func (e *env) measureFor(d time.Duration, callers int, call func() error, finish func(calls int) error) (sample, error) {
+	if d == 0 {
+		return sample{}, nil
+	}
 	latencies := make([][]time.Duration, callers)
 	s, err := e.measure(0, func() error {
-		return inParallel(callers, func(caller int) error {
+		err := inParallel(callers, func(caller int) error {
 			last := time.Now()
 			end := last.Add(d)
 			for last.Before(end) {
@@ -340,6 +343,13 @@ func (e *env) measureFor(d time.Duration, callers int, call func() error) (sampl
 			}
 			return nil
 		})
+		if err != nil {
+			return err
+		}
+		if finish == nil {
+			return nil
+		}
+		return finish(len(slices.Concat(latencies...)))
 	})
 	all := slices.Concat(latencies...)
 	s.records = len(all)
@@ -349,6 +359,9 @@ func (e *env) measureFor(d time.Duration, callers int, call func() error) (sampl
 // serverCPU returns the CPU time of the redis-server with a resolution of 10 ms, or 0 if the time
 // cannot be read from /proc.
 func (e *env) serverCPU() time.Duration {
+	if e.redis == nil {
+		return 0
+	}
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", e.redis.Process.Pid))
 	if err != nil {
 		return 0

@@ -17,6 +17,7 @@ import (
 const peersModule = "bench/peers"
 
 // peerResult is the JSON output of the peers program. It mirrors Result in bench/peers.
+// runCommands reports in the same form.
 type peerResult struct {
 	Records    int     `json:"records"`
 	Seconds    float64 `json:"seconds"`
@@ -62,8 +63,7 @@ func moduleRoot(ctx context.Context) (string, error) {
 }
 
 // runPeer runs a workload in the peers program, and returns the sample that the program reports.
-// Workloads that use Redis write to the Redis key named by stream.
-func (e *env) runPeer(ctx context.Context, work, stream string, records, callers int, flags ...string) (sample, error) {
+func (e *env) runPeer(ctx context.Context, work string, records, callers int, flags ...string) (sample, error) {
 	program, err := e.peers()
 	if err != nil {
 		return sample{}, err
@@ -75,31 +75,24 @@ func (e *env) runPeer(ctx context.Context, work, stream string, records, callers
 	defer os.RemoveAll(dir)
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+	flags = append(flags, "-dir", dir, "-n", strconv.Itoa(records), "-callers", strconv.Itoa(callers))
+	return sampleFrom(exec.CommandContext(ctx, program, append(flags, work)...))
+}
+
+// sampleFrom runs a command that prints a peerResult.
+func sampleFrom(cmd *exec.Cmd) (sample, error) {
 	var stderr bytes.Buffer
-	flags = append(flags, "-redis", "127.0.0.1:"+e.port, "-dir", dir, "-stream", stream, "-n", strconv.Itoa(records), "-callers", strconv.Itoa(callers))
-	cmd := exec.CommandContext(ctx, program, append(flags, work)...)
 	cmd.Stderr = &stderr
-	flushPageCache() // the peer must not pay for writing back its input or earlier files
+	flushPageCache() // the command must not pay for writing back its input or earlier files
 	out, err := cmd.Output()
 	if err != nil {
-		return sample{}, fmt.Errorf("peer %s: %w: %s", work, err, stderr.String())
+		return sample{}, fmt.Errorf("%s: %w: %s", cmd, err, stderr.String())
 	}
 	var r peerResult
 	if err := json.Unmarshal(out, &r); err != nil {
-		return sample{}, fmt.Errorf("peer %s: cannot read %q: %w", work, out, err)
+		return sample{}, fmt.Errorf("%s: cannot read %q: %w", cmd, out, err)
 	}
 	return r.sample(), nil
-}
-
-// measurePeer measures a workload of the peers program, after emptying Redis.
-func measurePeer(work string, records, callers int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		name, err := e.resetRedis(ctx)
-		if err != nil {
-			return sample{}, err
-		}
-		return e.runPeer(ctx, work, name, e.scale(records), callers)
-	}
 }
 
 // measureJetStream measures a JetStream workload with webhook events. sync sets JetStream's
@@ -111,6 +104,6 @@ func measureJetStream(work, sync string, events int) measurement {
 			return sample{}, err
 		}
 		defer os.Remove(file)
-		return e.runPeer(ctx, work, "", e.scale(events), pipelineCallers, "-events", file, "-sync", sync)
+		return e.runPeer(ctx, work, e.scale(events), pipelineCallers, "-events", file, "-sync", sync)
 	}
 }

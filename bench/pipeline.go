@@ -28,8 +28,8 @@ const (
 )
 
 func pipelineBenchmark() benchmark {
-	plain := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents}))}
-	parquet := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents, parquet: true}))}
+	plain := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents, durability: runtime.Batch(batchRecords)}))}
+	parquet := &side{measure: settled(measurePipeline(pipelineLoad{events: pipelineEvents, durability: runtime.Batch(batchRecords), parquet: true}))}
 	synced := &side{measure: measureJetStream("jetstream-pipeline", "1s", pipelineEvents)}
 	unsynced := &side{measure: measureJetStream("jetstream-pipeline", "default", pipelineEvents)}
 	const against = "JetStream, both synced each second"
@@ -61,7 +61,7 @@ type pipelineLoad struct {
 // ordered group, the followers and the archive.
 func measurePipeline(load pipelineLoad) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		e, err := e.withSyncedRedis("everysec")
+		e, err := e.withSyncedRedis()
 		if err != nil {
 			return sample{}, err
 		}
@@ -199,7 +199,7 @@ const (
 // runOverload appends at full speed and measures the peak size of the stream in Redis, which must
 // stay bounded even if the archiver cannot keep up.
 func runOverload(ctx context.Context, e *env) ([]Row, error) {
-	e, err := e.withSyncedRedis("everysec")
+	e, err := e.withSyncedRedis()
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +210,7 @@ func runOverload(ctx context.Context, e *env) ([]Row, error) {
 	}
 	defer store.Close()
 	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{
-		{Name: streamOf("overload"), Archive: store, Retention: evtlog.KeepLast(keptInRedis)},
+		{Name: streamOf("overload"), Archive: store, Durability: runtime.Batch(batchRecords), Retention: evtlog.KeepLast(keptInRedis)},
 	}})
 	if err != nil {
 		return nil, err

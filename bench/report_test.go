@@ -5,8 +5,6 @@ import (
 	"math"
 	"testing"
 	"time"
-
-	"github.com/evtlog/evtlog"
 )
 
 func TestMedian(t *testing.T) {
@@ -166,23 +164,15 @@ func TestSharedMeasurementRunsOncePerRound(t *testing.T) {
 		order   string
 		last    float64
 	}{
-		{options{}, "LabLabLab", 1.5},
+		{options{}, "LabLabLabLabLab", 1.5},
 		{options{once: true}, "Lab", 1.5},
-		{options{only: "a"}, "LaLaLa", 0.5},
-		{options{alone: true}, "ababab", 30},
+		{options{only: "a"}, "LaLaLaLaLa", 0.5},
+		{options{alone: true}, "ababababab", 30},
 	} {
 		order = ""
 		rows, err := both.run(t.Context(), &env{options: c.options})
 		if err != nil || order != c.order || rows[len(rows)-1].Ratio != c.last {
 			t.Errorf("%+v measured %s and gave %+v, %v", c.options, order, rows, err)
 		}
-	}
-}
-
-func TestCrossedBytesIgnoresObjectsOutsideWindows(t *testing.T) {
-	traffic := bucketTraffic{sizes: map[evtlog.ID]int64{{}: 1, recordID(10): 10, recordID(20): 100, recordID(30): 1000, recordID(40): 10_000}}
-	windows := []evtlog.Window{{After: recordID(10), To: recordID(21)}, {After: recordID(25), To: recordID(30)}}
-	if got := traffic.crossedBytes(windows); got != 110 {
-		t.Errorf("the windows cross %d bytes, want 110", got)
 	}
 }

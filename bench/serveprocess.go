@@ -36,19 +36,9 @@ func buildEvtlog(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// serveConfig contains the settings of "evtlog serve" that differ between benchmarks.
-type serveConfig struct {
-	data string
-	// redis is a URL, or "" for the in-process Redis.
-	redis string
-	// keepLast is the number of records to keep in Redis. Zero selects the server's default.
-	keepLast int
-}
-
-// whileServing starts "evtlog serve", calls measure with the server's address, and stops the
-// server. It adds the CPU time of the server, and of any commands that measure ran, to the sample's
-// serverCPU.
-func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(address string) (sample, error)) (sample, error) {
+// whileServing starts "evtlog serve" on a data directory, calls measure with the server's address,
+// and stops the server. It adds the CPU time of the server to the sample's serverCPU.
+func (e *env) whileServing(ctx context.Context, dir string, measure func(address string) (sample, error)) (sample, error) {
 	webhooks() // generate the events before the measurement starts
 	address, err := freeport.Address()
 	if err != nil {
@@ -58,13 +48,8 @@ func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(ad
 	if err != nil {
 		return sample{}, err
 	}
-	cmd.Env = append(os.Environ(), "EVTLOG_DATA="+cfg.data, "EVTLOG_REDIS_URL="+cfg.redis, "EVTLOG_HTTP_LISTEN="+address,
-		"EVTLOG_HEALTH_LISTEN=off", fmt.Sprintf("EVTLOG_STREAMS=[{name: %s, keep_last: %d}]", servedStream, cfg.keepLast))
-	return whileRunning(ctx, cmd, address, measure)
-}
-
-// whileRunning is like whileServing, for any command that serves HTTP at address.
-func whileRunning(ctx context.Context, cmd *exec.Cmd, address string, measure func(address string) (sample, error)) (sample, error) {
+	cmd.Env = append(os.Environ(), "EVTLOG_DATA="+dir, "EVTLOG_REDIS_URL=", "EVTLOG_HTTP_LISTEN="+address,
+		"EVTLOG_HEALTH_LISTEN=off", "EVTLOG_STREAMS=[{name: "+servedStream+"}]")
 	before := childrenCPU()
 	process, err := child.Start(cmd, nil)
 	if err != nil {
@@ -84,7 +69,7 @@ func whileRunning(ctx context.Context, cmd *exec.Cmd, address string, measure fu
 // so with -cpuprofile the command re-executes this program instead (see runServe).
 func (e *env) serveCommand() (*exec.Cmd, error) {
 	if e.profile != "" {
-		return child.Self("serve", e.profile+e.uniqueName(".serve")), nil
+		return child.Self("serve", e.nextProfile("serve")), nil
 	}
 	program, err := e.evtlog()
 	return exec.Command(program, "serve"), err

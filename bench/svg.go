@@ -4,14 +4,11 @@ import (
 	"bytes"
 	"encoding/xml"
 	"fmt"
-	"maps"
 	"math"
-	"path"
-	"slices"
 	"strings"
 )
 
-// Dimensions, in SVG user units, of the chart that "bench -growth -o svg" draws.
+// Dimensions, in SVG user units, of the charts.
 const (
 	chartWidth = 960
 	lineHeight = 22
@@ -63,31 +60,6 @@ func colour(r Row) string {
 	return colourMissed
 }
 
-func (d *drawing) caption(below float64, lines []string) {
-	for i, l := range lines {
-		d.text(margin, below+float64(captionGap*(i+1)), "start", "normal", l)
-	}
-}
-
-// caption returns lines of text that describe the machine and the software versions.
-func caption(h Host) []string {
-	first := fmt.Sprintf("%s · %s, %d cores · %s · %s · Redis %s · revision %s", h.Date, h.CPU, h.Cores, h.System, h.Go, h.Redis, h.Revision)
-	second := fmt.Sprintf("load average %s before and %s after", h.LoadBefore, h.LoadAfter)
-	if h.Quick {
-		second += " · quick run"
-	}
-	lines := []string{first, second}
-	var peers []string
-	for _, module := range slices.Sorted(maps.Keys(h.Peers)) {
-		peers = append(peers, strings.TrimPrefix(module, path.Dir(path.Dir(module))+"/")+" "+h.Peers[module])
-	}
-	const perLine = 5
-	for group := range slices.Chunk(peers, perLine) {
-		lines = append(lines, strings.Join(group, " · "))
-	}
-	return lines
-}
-
 // Dimensions of a panel, which plots one row.
 const (
 	panelWidth  = 440
@@ -97,16 +69,13 @@ const (
 
 // drawGrowthChart returns an SVG image with one panel per growth row. Each panel plots cost against
 // size on logarithmic axes.
-func drawGrowthChart(r Report) []byte {
-	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(row Row) bool { return len(row.Points) == 0 })
-	lines := caption(r.Host)
+func drawGrowthChart(rows []Row) []byte {
 	bottom := float64(margin + 2*lineHeight + (len(rows)+1)/2*panelHeight)
 	var d drawing
-	d.open(int(bottom)+margin+captionGap*len(lines), 12, "Cost of one unit of work over size: a level line grows no faster than its work")
+	d.open(int(bottom)+margin, 12, "Cost of one unit of work over size: a level line grows no faster than its work")
 	for i, row := range rows {
 		d.panel(row, float64(margin+i%2*(panelWidth+margin)), float64(margin+2*lineHeight+i/2*panelHeight))
 	}
-	d.caption(bottom, lines)
 	return d.close()
 }
 

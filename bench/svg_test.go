@@ -28,13 +28,12 @@ func countElements(t *testing.T, svg []byte) map[string]int {
 }
 
 func TestDrawGrowthChart(t *testing.T) {
-	s := series{name: "grow-x", unit: "one record"}
-	r := Report{Host: Host{CPU: "<A & B>", Peers: map[string]string{"example.com/y/two/v2": "v2.0.1"}}, Rows: []Row{s.row([]Point{{X: 10, Cost: 2}, {X: 1000, Cost: 2.5}, {X: 2e6, Cost: 2.2}}), {Name: "failed", Error: "no disk"}}}
-	svg := drawGrowthChart(r)
+	s := series{name: "grow-x <A & B>", unit: "one record"}
+	svg := drawGrowthChart([]Row{s.row([]Point{{X: 10, Cost: 2}, {X: 1000, Cost: 2.5}, {X: 2e6, Cost: 2.2}})})
 	if found := countElements(t, svg); found["circle"] != 3 || found["polyline"] != 1 {
 		t.Errorf("%v in\n%s", found, svg)
 	}
-	for _, part := range []string{"grow-x", "1k", "2M", "2.5 µs", "&lt;A &amp; B&gt;", "two/v2 v2.0.1"} {
+	for _, part := range []string{"grow-x", "1k", "2M", "2.5 µs", "&lt;A &amp; B&gt;"} {
 		if !strings.Contains(string(svg), part) {
 			t.Errorf("the chart lacks %q", part)
 		}

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -279,106 +278,4 @@ func (p *natsProcess) startFollower(ctx context.Context, records int, finished c
 		}
 	})
 	return err
-}
-
-// measurePublishes measures concurrent calls of publish that share one connection to a new server.
-func measurePublishes(ctx context.Context, j job, publish func(jetstream.JetStream) error) (Result, error) {
-	return withNATS(ctx, j, func(p *natsProcess) (Result, error) {
-		js, err := p.connect()
-		if err != nil {
-			return Result{}, err
-		}
-		return measureCalls(j.records, j.callers, func() error { return publish(js) })
-	})
-}
-
-// jetstreamIdempotent publishes each message with a unique ID, the equivalent of an idempotency
-// key.
-func jetstreamIdempotent(ctx context.Context, j job) (Result, error) {
-	var n atomic.Int64
-	return measurePublishes(ctx, j, func(js jetstream.JetStream) error {
-		_, err := js.Publish(ctx, subject, payload, jetstream.WithMsgID(strconv.FormatInt(n.Add(1), 10)))
-		return err
-	})
-}
-
-// jetstreamIfLast publishes each message with its subject's expected last sequence number, the
-// equivalent of IfLast. No two callers use the same subject concurrently.
-func jetstreamIfLast(ctx context.Context, j job) (Result, error) {
-	type key struct {
-		subject string
-		last    uint64
-	}
-	free := make(chan key, j.callers)
-	for i := range j.callers {
-		free <- key{subject: subject + "." + strconv.Itoa(i)}
-	}
-	return measurePublishes(ctx, j, func(js jetstream.JetStream) error {
-		k := <-free
-		ack, err := js.Publish(ctx, k.subject, payload, jetstream.WithExpectLastSequencePerSubject(k.last))
-		if err != nil {
-			return err
-		}
-		free <- key{k.subject, ack.Sequence}
-		return nil
-	})
-}
-
-// jetstreamConsume measures a consumer that fetches existing messages in batches of 1,000 and
-// acknowledges each message.
-func jetstreamConsume(ctx context.Context, j job) (Result, error) {
-	return withNATS(ctx, j, func(p *natsProcess) (Result, error) {
-		js, err := p.connect()
-		if err != nil {
-			return Result{}, err
-		}
-		if err := publishAll(ctx, js, j.records); err != nil {
-			return Result{}, err
-		}
-		consumer, err := js.CreateConsumer(ctx, streamName, jetstream.ConsumerConfig{
-			Durable: "c", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 20_000,
-		})
-		if err != nil {
-			return Result{}, err
-		}
-		return measureFunc(j.records, nil, func() error {
-			if err := fetchAll(consumer, j.records); err != nil {
-				return err
-			}
-			return js.Conn().Flush()
-		})
-	})
-}
-
-func publishAll(ctx context.Context, js jetstream.JetStream, records int) error {
-	for range records {
-		if _, err := js.PublishAsync(subject, payload, jetstream.WithStallWait(serverTimeout)); err != nil {
-			return err
-		}
-	}
-	select {
-	case <-js.PublishAsyncComplete():
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func fetchAll(consumer jetstream.Consumer, records int) error {
-	for seen := 0; seen < records; {
-		batch, err := consumer.Fetch(1000, jetstream.FetchMaxWait(5*time.Second))
-		if err != nil {
-			return err
-		}
-		for m := range batch.Messages() {
-			if err := m.Ack(); err != nil {
-				return err
-			}
-			seen++
-		}
-		if err := batch.Error(); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -1,8 +1,8 @@
 // Command peers runs one benchmark workload on a system that evtlog is compared with (NATS
-// JetStream, SQLite, Watermill or plain redigo), and prints the result as JSON. The bench command
+// JetStream or SQLite), and prints the result as JSON. The bench command
 // builds and runs it. It is a separate module so that evtlog does not depend on those systems.
 //
-//	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL]
+//	peers [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL]
 //	      [-key-count N] [-concurrent DURATION] [-solo DURATION] WORKLOAD
 package main
 
@@ -27,9 +27,7 @@ import (
 
 // job holds the command-line flags.
 type job struct {
-	redis   string
 	dir     string
-	stream  string
 	records int
 	callers int
 	// events is the path of a file with one event per line.
@@ -47,15 +45,10 @@ type workload func(ctx context.Context, j job) (Result, error)
 func workloads() map[string]workload {
 	return map[string]workload{
 		"jetstream-commands":      jetstreamCommands,
-		"jetstream-consume":       jetstreamConsume,
-		"jetstream-idempotent":    jetstreamIdempotent,
-		"jetstream-iflast":        jetstreamIfLast,
 		"jetstream-pipeline":      jetstreamPipeline,
 		"jetstream-post":          jetstreamPost,
-		"redigo-endtoend":         redigoEndToEnd,
 		"sqlite-batched-commands": sqliteBatchedCommands,
 		"sqlite-commands":         sqliteCommands,
-		"watermill-publish":       watermillPublish,
 	}
 }
 
@@ -72,9 +65,7 @@ func main() {
 func run(ctx context.Context, args []string, out io.Writer) error {
 	var j job
 	flags := flag.NewFlagSet("peers", flag.ContinueOnError)
-	flags.StringVar(&j.redis, "redis", "127.0.0.1:6379", "address of the redis-server")
 	flags.StringVar(&j.dir, "dir", os.TempDir(), "directory for files; the caller removes it")
-	flags.StringVar(&j.stream, "stream", "peer", "key of the stream, or name of the topic")
 	flags.IntVar(&j.records, "n", 10_000, "number of records")
 	flags.IntVar(&j.callers, "callers", 1, "number of callers")
 	flags.StringVar(&j.events, "events", "", "file with one event in each line")
@@ -111,8 +102,7 @@ func versions(out io.Writer) error {
 	found := map[string]string{}
 	for _, m := range info.Deps {
 		switch m.Path {
-		case "github.com/ThreeDotsLabs/watermill", "github.com/ThreeDotsLabs/watermill-redisstream", "modernc.org/sqlite",
-			"github.com/gomodule/redigo", "github.com/nats-io/nats-server/v2", "github.com/nats-io/nats.go", "github.com/redis/go-redis/v9":
+		case "modernc.org/sqlite", "github.com/nats-io/nats-server/v2", "github.com/nats-io/nats.go":
 			found[m.Path] = m.Version
 		}
 	}
@@ -173,45 +163,6 @@ func cpuSeconds() float64 {
 	}
 	return (time.Duration(u.Utime.Nano()) + time.Duration(u.Stime.Nano())).Seconds()
 }
-
-// measureCalls invokes call records/callers times in each of the concurrent callers, and measures
-// every call's latency.
-func measureCalls(records, callers int, call func() error) (Result, error) {
-	each := records / callers
-	latencies := make([]time.Duration, each*callers)
-	return measureFunc(len(latencies), latencies, func() error {
-		errs := make(chan error, callers)
-		for c := range callers {
-			go func() {
-				mine := latencies[c*each : (c+1)*each]
-				for i := range mine {
-					start := time.Now()
-					if err := call(); err != nil {
-						errs <- err
-						return
-					}
-					mine[i] = time.Since(start)
-				}
-				errs <- nil
-			}()
-		}
-		var first error
-		for range callers {
-			if err := <-errs; err != nil && first == nil {
-				first = err
-			}
-		}
-		return first
-	})
-}
-
-// payload is a message of about 120 bytes. It replaces the bench command's smallRecord in systems
-// whose messages have no fields.
-var payload = []byte("scored|3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de|" + strings.Repeat("0123456789", 4) + "|" + strings.Repeat("x", 32))
-
-// fieldNames and fieldValues must match smallRecord in the bench command.
-var fieldNames = []string{"event", "game", "payload"}
-var fieldValues = []string{"scored", "3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de", strings.Repeat("0123456789", 4)}
 
 // distribute calls f for each number in [0, n), dividing the numbers among concurrent callers. Each
 // caller stops at its first error, and distribute returns the joined errors.

@@ -16,7 +16,9 @@ import (
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/demo/child"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
@@ -155,15 +157,40 @@ func (p *cluster) killLeader(ctx context.Context) (time.Duration, error) {
 	return took, p.waitUntilHealthy(ctx)
 }
 
-// runFailover repeatedly kills the archive's Raft leader, and reports the median time for which
-// appends to the archive were unavailable.
-func runFailover(ctx context.Context, e *env) ([]Row, error) {
+// measureLatency measures one caller whose appends wait for Redis and for the cluster.
+func (p *cluster) measureLatency(ctx context.Context, e *env) (sample, error) {
+	name, err := e.resetRedis(ctx)
+	if err != nil {
+		return sample{}, err
+	}
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name), Archive: p.client, Durability: runtime.Commit}}})
+	if err != nil {
+		return sample{}, err
+	}
+	defer e.stop(ctx, rt)
+	s, err := e.measureCalls(e.scale(1000), 1, func() error {
+		_, err := log.Append(ctx, smallRecord...)
+		return err
+	})
+	if err != nil {
+		return s, err
+	}
+	return s, checkArchiveCount(ctx, p.client, log.Name(), s.records)
+}
+
+// runCluster measures the latency of appends on three archive nodes. It then repeatedly kills the
+// Raft leader, and reports the median time for which appends to the archive were unavailable.
+func runCluster(ctx context.Context, e *env) ([]Row, error) {
 	p, err := e.startCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer p.close()
-	row := Row{Name: "failover", Unit: "s (p50)"}
+	latency, err := comparison{name: "cluster-append", unit: "µs (p50)", informative: true, product: p.measureLatency, metric: sample.median}.run(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	row := Row{Name: "cluster-append-failover", Unit: "s (p50)", Informative: true}
 	for range e.pick(leaderKills, 3) {
 		if err := p.appendRecords(ctx, 1); err != nil {
 			return nil, err
@@ -176,7 +203,8 @@ func runFailover(ctx context.Context, e *env) ([]Row, error) {
 	}
 	row.Product = median(row.Rounds)
 	row.Note = fmt.Sprintf("SIGKILL of the leader to the first acknowledged append, default settings; the longest of %d took %.2f s", len(row.Rounds), slices.Max(row.Rounds))
-	return []Row{row.withResult(row.Product, atMost(1.2))}, nil
+	row.Ratio = row.Product
+	return []Row{latency, row}, nil
 }
 
 func countVoters(st archive.NodeStatus) (n int) {
@@ -186,16 +214,6 @@ func countVoters(st archive.NodeStatus) (n int) {
 		}
 	}
 	return n
-}
-
-// childCommands returns the subcommands with which this program re-executes itself, so that a
-// server runs in a separate process that can be killed or profiled.
-func childCommands() map[string]func(ctx context.Context, args []string, out io.Writer) error {
-	return map[string]func(ctx context.Context, args []string, out io.Writer) error{
-		"broadcast": runBroadcaster,
-		"node":      runNode,
-		"serve":     runServe,
-	}
 }
 
 // runNode runs one archive node with default settings in a child process. args contains the node's
