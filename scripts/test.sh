@@ -22,8 +22,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Packages of conda-forge, each with a program of its name.
 redis=redis-server=8.8 valkey=valkey-server=9.1
 # --servers tests every package that uses Redis on Redis 8, and these on the in-process Redis and on Valkey.
-on_in_process='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./integration/recovery ./internal/redis/redislog ./runtime ./runtime/entity'
-on_valkey="$on_in_process ./integration/positions ./internal/redis/redisconn ./internal/redis/memredis"
+on_in_process='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./integration/recovery ./internal/engine/follow ./internal/engine/trimming ./internal/redis/redislog ./runtime ./runtime/entity'
+on_valkey="$on_in_process ./integration/positions ./internal/actors/settings ./internal/redis/redisconn ./internal/redis/memredis"
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
 long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 
