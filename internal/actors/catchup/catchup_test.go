@@ -31,5 +31,5 @@ func TestLaggingGroupIsServedWithoutAnArchiver(t *testing.T) {
 	if err := system.Start(t.Context(), server.Spec()); err != nil {
 		t.Fatal(err)
 	}
-	wait.For(t, "the copy of the trimmed record", func() bool { return srv.Do("XLEN", catchUpStream) == "1" })
+	wait.For(t, "the copy of the trimmed record", func() bool { return srv.Do("XLEN", catchUpStream) == ":1" })
 }
