@@ -329,7 +329,7 @@ func increment(value string, by int64) (int64, error) {
 
 // setOptions are the options of SET.
 type setOptions struct {
-	ifMissing, ifExists, keepDeadline bool
+	ifMissing bool
 	// lifetime is in milliseconds, 0 for none.
 	lifetime int64
 }
@@ -339,10 +339,6 @@ func (a *arguments) setOptions() (o setOptions) {
 		switch a.keyword() {
 		case "NX":
 			o.ifMissing = true
-		case "XX":
-			o.ifExists = true
-		case "KEEPTTL":
-			o.keepDeadline = true
 		case "PX":
 			o.lifetime = a.lifetime()
 		case "EX":
@@ -368,17 +364,13 @@ func setString(c *client, a *arguments) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if o.ifMissing && old != nil || o.ifExists && old == nil {
+	if o.ifMissing && old != nil {
 		return nil, nil
 	}
-	at, expires := db.deadlines[key]
 	db.delete(key)
 	db.put(key, value)
-	switch {
-	case o.lifetime > 0:
+	if o.lifetime > 0 {
 		db.expireAt(key, db.now+o.lifetime)
-	case o.keepDeadline && expires:
-		db.expireAt(key, at)
 	}
 	return statusOK, nil
 }
