@@ -1,24 +1,15 @@
 package archiver
 
 import (
-	"context"
-
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/trimming"
 )
 
 // MemoryBudget limits the memory that all streams use in Redis. It must be safe for concurrent use.
 type MemoryBudget interface {
 	// NoteProgress is called after records were archived. It must not block.
 	NoteProgress()
-	// ReserveFill reserves bytes for a lagging group's catch-up stream without waiting, and reports
-	// whether it succeeded. needed means that a consumer cannot continue without the records.
-	ReserveFill(bytes int, needed bool) bool
-	// ReleaseFill ends a reservation. written is the number of bytes that were actually added to
-	// Redis.
-	ReleaseFill(reserved, written int)
-	// IsConsuming reports whether a group has a running consumer and is not paused.
-	IsConsuming(ctx context.Context, stream evtlog.StreamName, group string) (bool, error)
+	trimming.Budget
 }
 
 // evictionRequested starts a cycle for [Archiver.Evict]. At most one is in the mailbox.

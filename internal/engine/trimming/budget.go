@@ -10,10 +10,15 @@ import (
 // smallChunkBytes replaces chunkBytes while the budget has no room for prefetching.
 const smallChunkBytes = 64 << 10
 
-// Budget limits the memory of all catch-up streams together. archiver.MemoryBudget documents its methods.
+// Budget limits the memory of all catch-up streams together.
 type Budget interface {
+	// ReserveFill reserves bytes for a lagging group's catch-up stream without waiting, and reports
+	// whether it succeeded. needed means that a consumer cannot continue without the records.
 	ReserveFill(bytes int, needed bool) bool
+	// ReleaseFill ends a reservation. written is the number of bytes that were actually added to
+	// Redis.
 	ReleaseFill(reserved, written int)
+	// IsConsuming reports whether a group has a running consumer and is not paused.
 	IsConsuming(ctx context.Context, stream evtlog.StreamName, group string) (bool, error)
 }
 
