@@ -7,6 +7,7 @@ version: "2"
 
 run:
   timeout: 10m
+  build-tags: [tooltests]
 
 linters:
   default: none

@@ -3,7 +3,6 @@ package metrics_test
 import (
 	"context"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,7 +13,6 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/metrics"
 )
@@ -67,20 +65,6 @@ func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 			if !exported[strings.TrimSuffix(strings.TrimSuffix(n, "_sum"), "_count")] {
 				t.Errorf("%s names %s, which is in no scrape", file, n)
 			}
-		}
-	}
-}
-
-func TestRulesPassPromtool(t *testing.T) {
-	t.Parallel()
-	tools.Test(t)
-	path, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Fatalf("promtool is not on PATH; run scripts/test.sh --tools, which installs it: %v", err)
-	}
-	for _, args := range [][]string{{"check", "rules", "alerts.yaml"}, {"test", "rules", "alerts_test.yaml"}} {
-		if out, err := exec.Command(path, args...).CombinedOutput(); err != nil {
-			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
 	}
 }

@@ -4,7 +4,8 @@
 #   scripts/test.sh                              the tests that need only Go and redis-server, except for the slowest
 #   scripts/test.sh -short=false                 includes the slowest, as does naming a package or an option below
 #   scripts/test.sh -race -run TestMint ./evtid  other arguments go to go test
-#   scripts/test.sh --tools                      also the tests that need a browser or other programs
+#   scripts/test.sh --tools                      also the tests that need a browser, other programs or large modules
+#   scripts/test.sh --list                       prints the packages that the first command tests
 #   scripts/test.sh --install                    installs what the tests need, and runs no test
 #   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
@@ -62,6 +63,13 @@ conda_install() {
 # with_test PREFIX: prints the packages that have a test with such a name.
 with_test() { grep -rl --include '*_test.go' "^func $1" . | sed 's|/[^/]*$||' | sort -u; }
 
+# with_fast_test prints the packages that have a test which is neither long nor needs the tag "tooltests". It reads the
+# files, because the go command would download the modules of every package that ./... matches.
+with_fast_test() {
+	{ grep -rL --include '*_test.go' --exclude-dir peers --exclude-dir node_modules '^//go:build tooltests' . || true; } |
+		xargs grep -E '^func (Test|Example|Fuzz)' | grep -vE ':func Test(Long|Main\()' | sed 's|/[^/:]*:func .*||' | sort -u
+}
+
 # with_redis prints the packages whose tests start a server through internal/testing/redistest.
 with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\([^ ]*\)\.test .*/internal/testing/redistest.*|\1|p'; }
 
@@ -84,14 +92,14 @@ go_test() {
 	say "compiling, which takes a few minutes the first time"
 	# Everything is compiled first, so that the compiler does not starve running tests. Some of them build the program.
 	[ -n "$packages" ] || go list -export ./cmd/evtlog >/dev/null || return
-	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
+	xargs go list -tags="$tags" -race=$race -export -deps -test <<<"$list" >/dev/null || return
 	# The tests mostly wait, so more of them run at a time than there are cores.
 	# With the race detector they mostly compute.
 	local processes=4 parallel=8
 	! $race || processes=3 parallel=4
 	local status=0 start=$SECONDS
 	# shellcheck disable=SC2086
-	go test -vet=off -p $processes -parallel $parallel -timeout 15m $list "$@" | tee "$tmp/log" || status=$?
+	go test -tags="$tags" -vet=off -p $processes -parallel $parallel -timeout 15m $list "$@" | tee "$tmp/log" || status=$?
 	summarize "$tmp/log" $((SECONDS - start)) >&2
 	return $status
 }
@@ -116,7 +124,7 @@ run() {
 	esac
 }
 
-mode='' matrix=false tools=false stall=false race=false packages='' all=./...
+mode='' matrix=false tools=false stall=false race=false tags='' packages='' all=./...
 for arg in "$@"; do
 	shift
 	case $arg in
@@ -124,6 +132,10 @@ for arg in "$@"; do
 	--long | --chaos | --fuzz | --install)
 		[ -z "$mode" ] || fail "$mode and $arg cannot be combined; run one after the other"
 		mode=$arg
+		;;
+	--list)
+		with_fast_test
+		exit
 		;;
 	--servers) matrix=true ;;
 	--tools) tools=true ;;
@@ -136,6 +148,7 @@ done
 
 if [ -z "$mode$packages" ] && ! $matrix && ! $tools && ! $stall; then
 	set -- -short "$@"
+	all=$(with_fast_test)
 fi
 
 tmp=$(mktemp -d)
@@ -147,7 +160,7 @@ apt_install redis-server
 if $tools || [ "$mode" = --long ]; then
 	PATH=$PATH:/usr/sbin # where Debian puts nginx
 	apt_install chromium npm nginx promtool:prometheus python3 curl openssl ps:procps mkfs.ext4:e2fsprogs mount
-	export EVTLOG_TOOLS=1
+	tags=tooltests # not "tools", which gofakes3 uses for a file that breaks its build
 fi
 if $stall; then
 	apt_install ps:procps
@@ -171,7 +184,7 @@ status=0
 redis_bin=$(conda_install $redis)
 valkey_bin=$(conda_install $valkey)
 say "on $redis"
-all="$(with_redis) ./bench ./integration/chaos" EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
+all="$(with_redis) ./integration/chaos" EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
 say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then

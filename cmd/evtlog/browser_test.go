@@ -1,7 +1,8 @@
+//go:build tooltests
+
 package main
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,11 +12,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -26,7 +25,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -37,48 +35,6 @@ var (
 	desktop = browser.View{Width: 1280, Height: 900}
 	phone   = browser.View{Width: 375, Height: 720}
 )
-
-// startDemo starts the demonstration and returns the address of its page.
-func startDemo(t *testing.T) (url string) {
-	t.Helper()
-	cmd := exec.Command(os.Args[0], "demo", "--listen", "127.0.0.1:0")
-	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+redistest.SocketDir(t))
-	says, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	var said strings.Builder
-	found := make(chan string, 1)
-	read := make(chan struct{})
-	go func() {
-		defer close(read)
-		for lines := bufio.NewScanner(says); lines.Scan(); {
-			said.WriteString(lines.Text() + "\n")
-			if m := regexp.MustCompile(`Open +(\S+)`).FindStringSubmatch(lines.Text()); m != nil {
-				found <- m[1]
-			}
-		}
-	}()
-	t.Cleanup(func() {
-		_ = cmd.Process.Signal(syscall.SIGINT)
-		<-read
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("the demonstration ended with %v:\n%s", err, &said)
-		}
-	})
-	select {
-	case url = <-found:
-		return url
-	case <-read:
-		t.Fatalf("the demonstration ended early:\n%s", &said)
-	case <-time.After(wait.Timeout):
-		t.Fatal("the demonstration does not start")
-	}
-	return ""
-}
 
 // browserTest holds the browser and the base URL of a test.
 type browserTest struct {
@@ -160,7 +116,6 @@ func newBrowserTest(t *testing.T, url string) browserTest {
 
 func TestPages(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	r := newBrowserTest(t, startDemo(t))
 	t.Run("live", r.checkLiveUpdates)
 	t.Run("range", r.checkRangeAcrossTiers)
@@ -395,7 +350,6 @@ func click(t *testing.T, p *browser.Page, selector string) {
 
 func TestConsoleCountsEqualReplay(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	compareWithReplay(t, 2000)
 }
 
@@ -585,7 +539,6 @@ func (w *frozenWorker) await(t *testing.T, want ...int) {
 
 func TestPagesShowAndReleaseAStuckKey(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	worker := &frozenWorker{}
 	endpoint := httptest.NewServer(worker)
 	t.Cleanup(endpoint.Close)

@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package main
 
 import (
@@ -11,7 +13,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -82,7 +83,6 @@ func (p visitor) guess(code string) {
 }
 
 func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
-	tools.Test(t)
 	t.Parallel()
 	b := startBrowser(t)
 	flags := []string{"-data", directoryWithARound(t), "-addr", redistest.FreeAddr(t)}
@@ -141,7 +141,6 @@ func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 }
 
 func TestKillJustBeforeTheDeadlineSettlesAndPaysOnce(t *testing.T) {
-	tools.Test(t)
 	t.Parallel()
 	b, dir := startBrowser(t), t.TempDir()
 	flags := []string{"-data", dir, "-addr", redistest.FreeAddr(t)}
@@ -176,7 +175,6 @@ func TestKillJustBeforeTheDeadlineSettlesAndPaysOnce(t *testing.T) {
 
 func TestPageUpdatesFromEitherAnnouncementsOrLog(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	b := startBrowser(t)
 	s := start(t, "-data", directoryWithARound(t))
 	call[verdict](t, s, guess("ada", far))

@@ -1,3 +1,5 @@
+//go:build tooltests
+
 // Package clients tests evtlog from other languages and tools. It runs the snippets of
 // docs/develop/clients.md in a browser, Node.js, Python and curl against a real server, so that the
 // documented code is known to work. "scripts/test.sh --tools" installs the required programs.
@@ -24,7 +26,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -269,7 +270,6 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // disconnects each client three times. Each client must print every record once and in order.
 func TestClientsReadEverything(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	p, origin := newPage(t, "Browser")
 	s := newSite(t, origin)
 	first, err := s.log.Append(t.Context())
@@ -296,7 +296,6 @@ func TestClientsReadEverything(t *testing.T) {
 
 func TestCurlSnippetAppendsAndReads(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	requireTool(t, "curl")
 	s := newSite(t)
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "Append and read with curl", s.url(t))).Output()
@@ -309,7 +308,6 @@ func TestCurlSnippetAppendsAndReads(t *testing.T) {
 // before the snippet reads it.
 func TestConsumerGroupSnippetReceivesTrimmedRecords(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	srv := redistest.Start(t)
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()},

@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package clients
 
 import (
@@ -18,7 +20,6 @@ import (
 
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -159,7 +160,6 @@ func wantEvents(t *testing.T, what, output string, events []string) {
 
 func TestRealEventsRoundTripUnchanged(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	events := append(webhooks(t), awkwardEvents...)
 	p := buildProgram(t)
 	p.run("append shop/orders", "\ufeff"+strings.Join(events, "\r\n"))

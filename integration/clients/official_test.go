@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package clients
 
 import (
@@ -11,7 +13,6 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -65,7 +66,6 @@ func (s *serveProcess) kill() {
 // TestOfficialClientReadsEachEventOnce runs the snippet for writers, and then testdata/official.js.
 func TestOfficialClientReadsEachEventOnce(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	installNodeModules(t)
 	p := buildProgram(t)
 	script, err := os.ReadFile("testdata/official.js")

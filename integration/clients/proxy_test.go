@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package clients
 
 import (
@@ -25,7 +27,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -170,7 +171,6 @@ func eventStreams(lines []string) int { return strings.Count(strings.Join(lines,
 // Each outage lasts until the pages have tried to reconnect during it.
 func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	same, samePages := newPage(t, "the page of the same origin")
 	other, otherOrigin := newPage(t, "the page of another origin")
 	d := deploy(t, evtlog.Keep{}, otherOrigin)
@@ -229,7 +229,6 @@ func (w lossyWriter) Write(p []byte) (int, error) {
 // closed, and records are trimmed before the phone wakes up.
 func TestPageReportsRecordsTrimmedWhileItSlept(t *testing.T) {
 	t.Parallel()
-	tools.Test(t)
 	p, origin := newPage(t, "the page")
 	d := deploy(t, evtlog.Keep{Last: 3, Exact: true}, origin)
 	var asleep atomic.Bool

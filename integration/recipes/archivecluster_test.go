@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package recipes
 
 import (
@@ -10,7 +12,6 @@ import (
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -28,7 +29,6 @@ func connectToNodes(addresses []string) (*client.Client, error) {
 }
 
 func TestProgramConnectsWithTheDocumentedCertificates(t *testing.T) {
-	tools.Test(t)
 	const token = "5b1c6d0e9f3a4c2b8d7e6f5a4b3c2d1e"
 	page := must(os.ReadFile("../../docs/operate/archive-cluster.md"))
 	script := regexp.MustCompile("authority\\(\\)[^`]+").Find(page)

@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package recipes
 
 import (
@@ -30,13 +32,6 @@ func TestMain(m *testing.M) {
 	// Compiling SQLite would take longer than the tests.
 	sqlite3.RuntimeConfig = wazero.NewRuntimeConfigInterpreter().WithMemoryLimitPages(512)
 	m.Run()
-}
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
 }
 
 // shop contains a database with the outbox table of docs/develop/outbox.md, a Redis server and an archive.

@@ -130,3 +130,10 @@ func readRows(ctx context.Context, db *sql.DB) (records [][]evtlog.Field, err er
 	}
 	return records, rows.Err()
 }
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

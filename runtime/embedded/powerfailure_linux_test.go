@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package embedded_test
 
 import (
@@ -8,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -41,7 +42,6 @@ func (d disk) losePower(t *testing.T) {
 // Killing a process does not reveal a missing sync, because the kernel keeps the process's writes.
 // The test is not parallel, because a process that another test starts could keep the disk busy.
 func TestAcknowledgedRecordsSurvivePowerFailure(t *testing.T) {
-	tools.Test(t)
 	d := newDisk(t)
 	if err := d.mount(t); err != nil {
 		t.Logf("cannot simulate a power failure without the right to mount a loop device (%v)", err)

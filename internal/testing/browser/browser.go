@@ -1,3 +1,5 @@
+//go:build tooltests
+
 // Package browser drives a headless Chromium: for the tests of the web pages, and for the
 // pictures in the documentation.
 package browser

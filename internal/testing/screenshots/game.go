@@ -1,3 +1,5 @@
+//go:build tooltests
+
 package main
 
 import (

@@ -1,6 +1,8 @@
+//go:build tooltests
+
 // Command screenshots makes the pictures in docs/img from the running demonstration and the example game:
 //
-//	go run ./internal/testing/screenshots
+//	go run -tags tooltests ./internal/testing/screenshots
 //
 // It takes about three minutes, because the time axis has to fill. The pictures need the
 // fonts Inter and Noto Color Emoji (Debian: fonts-inter, fonts-noto-color-emoji).

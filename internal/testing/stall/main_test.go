@@ -1,4 +1,4 @@
-//go:build unix
+//go:build tooltests && unix
 
 package main
 
@@ -7,8 +7,6 @@ import (
 	"os/exec"
 	"slices"
 	"testing"
-
-	"github.com/evtlog/evtlog/internal/testing/tools"
 )
 
 func TestFrozenAndForeignProcessesAreLeftAlone(t *testing.T) {
@@ -19,7 +17,6 @@ func TestFrozenAndForeignProcessesAreLeftAlone(t *testing.T) {
 }
 
 func TestProgramIsStalledAndKeepsItsExitCode(t *testing.T) {
-	tools.Test(t) // needs ps
 	// The program ends only when it is continued after a stall.
 	err := run(exec.Command("sh", "-c", `trap "exit 7" CONT; while :; do sleep 0.05; done`))
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 7 {
