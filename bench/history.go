@@ -169,7 +169,7 @@ func withReader(ctx context.Context, e *env, open func() (archive.Archive, error
 	if err != nil {
 		return err
 	}
-	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: historyStream, Archive: store, Durability: runtime.Batch(batchRecords), ReadOnly: true}}})
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: historyStream, Archive: store, ReadOnly: true}}})
 	if err != nil {
 		return err
 	}
