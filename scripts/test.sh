@@ -13,7 +13,7 @@
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--chaos]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #
-# --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl, ps, mkfs.ext4 and mount, --stall needs ps, and
+# --tools and --long need chromium, luacheck, npm, nginx, promtool, python3, curl, openssl, ps, mkfs.ext4 and mount, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
 # On macOS, run "brew install redis" first. This script must work with the bash 3.2 and the BSD tools of macOS.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
@@ -159,7 +159,7 @@ has redis-server || has apt-get || fail "redis-server is not on PATH; install Re
 apt_install redis-server
 if $tools || [ "$mode" = --long ]; then
 	PATH=$PATH:/usr/sbin # where Debian puts nginx
-	apt_install chromium npm nginx promtool:prometheus python3 curl openssl ps:procps mkfs.ext4:e2fsprogs mount
+	apt_install chromium luacheck:lua-check npm nginx promtool:prometheus python3 curl openssl ps:procps mkfs.ext4:e2fsprogs mount
 	tags=tooltests # not "tools", which gofakes3 uses for a file that breaks its build
 fi
 if $stall; then

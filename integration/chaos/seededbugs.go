@@ -41,10 +41,12 @@ var sourceBugs = map[string]sourceBug{
 	// The atomic appends of a lost connection are not fenced.
 	"no-fence": {single, "actors/publisher/resolver.go", "s.w.conn.Fence(s.atomicConnToken)", skipCall},
 	// Atomic appends ignore the epoch, and so trust a Redis that has lost their idempotency keys.
-	"unchecked-append": {oneID, "internal/redis/redislog/scripts.go", "b.WriteString(line)", `if ON && names[len(names)-1] == "atomic" && strings.HasPrefix(line, "local has_epoch") {
-		line = "local has_epoch = phase == 'ready'\n"
-	}
-	TEXT`},
+	"unchecked-append": {oneID, "internal/redis/redislog/scripts.go", `assemble(name+".lua", map[string]bool{})`, `func() string {
+		if ON && name == "atomic" {
+			return strings.Replace(TEXT, "requirement ~= '' or archive ~= ''", "phase == 'ready'", 1)
+		}
+		return TEXT
+	}()`},
 	// The epoch check ignores the replication ID, and so misses a restart or a failover.
 	"no-server-check": {oneID, "internal/redis/redislog/scripts.go", "return b.String()", `if ON {
 		return strings.Replace(b.String(), "master_replid:", "no_such_field:", 1)
@@ -53,7 +55,7 @@ var sourceBugs = map[string]sourceBug{
 	// The epoch check ignores the marker group, and so misses a deletion of the stream's key.
 	"no-marker-check": {everyGroup, "internal/redis/redislog/scripts.go", "for line := range strings.Lines(string(text)) {", `TEXT
 	if ON {
-		line = strings.Replace(line, " or not has_marker()", "", 1)
+		line = strings.Replace(line, " or not has_marker(live)", "", 1)
 	}`},
 	// With Commit, a reader does not hold a record until it is archived.
 	"no-hold": {committedReads, "internal/actors/recovery/decide.go", "now.Published.Less(id)", "!ON && TEXT"},

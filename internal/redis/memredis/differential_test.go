@@ -71,7 +71,7 @@ var commandCall = regexp.MustCompile(`(?:(?:command|Args)\{+|Do\(|DoWithin\(ctx,
 // commandsOfRedislog returns the commands that the source of redislog names, including those in rare branches.
 func commandsOfRedislog(t *testing.T) (names []string) {
 	t.Helper()
-	for file, source := range readFiles(t, "../redislog/*.go", "../redislog/scripts/*.lua") {
+	for file, source := range readFiles(t, "../redislog/*.go", "../redislog/scripts/*.lua", "../redislog/scripts/lib/*.lua") {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

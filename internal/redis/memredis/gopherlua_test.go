@@ -15,6 +15,8 @@ import (
 func TestNoScriptReadsAVariableThatTheSameStatementHasAssigned(t *testing.T) {
 	t.Parallel()
 	paths, _ := filepath.Glob("../redislog/scripts/*.lua")
+	libraries, _ := filepath.Glob("../redislog/scripts/lib/*.lua")
+	paths = append(paths, libraries...)
 	for _, path := range paths {
 		source, err := os.ReadFile(path)
 		if err != nil {

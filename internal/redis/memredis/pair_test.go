@@ -38,8 +38,12 @@ type pair struct {
 	succeeded map[string]bool
 }
 
-// commentLine matches the lines that redislog strips from a script.
-var commentLine = regexp.MustCompile(`(?m)^[ \t]*--.*\n`)
+var (
+	// throughIncludes matches a Lua file up to its last include. The rest reaches the servers in one piece.
+	throughIncludes = regexp.MustCompile(`(?s)^.*\n-- include [^\n]*\n`)
+	// stripped matches the comments, empty lines and indentation that redislog strips from a script.
+	stripped = regexp.MustCompile(`(?m)^ *(--.*)?\n|^ +| *--.*`)
+)
 
 func startPair(t *testing.T) *pair {
 	t.Helper()
@@ -54,10 +58,10 @@ func startPair(t *testing.T) *pair {
 	}
 	p.conns = p.dial()
 	for file, source := range readFiles(t, "../redislog/scripts/*.lua") {
-		p.scriptFiles[file] = simulateEnvironment.Replace(commentLine.ReplaceAllString(source, ""))
+		p.scriptFiles[file] = simulateEnvironment.Replace(stripped.ReplaceAllString(throughIncludes.ReplaceAllString(source, ""), ""))
 	}
 	// redistest checks that the server can load its final state. Random trims can produce a stream
-	// that Redis 8 cannot load; see trim_below in shared.lua.
+	// that Redis 8 cannot load; see trim_below in lib/streams.lua.
 	t.Cleanup(func() { reference.Do("FLUSHALL") })
 	return p
 }
@@ -84,6 +88,10 @@ func (p *pair) run(commands ...[]string) []any {
 		case words[0] == "EXEC":
 			p.normalizeTransaction(want[i])
 			p.normalizeTransaction(got[i])
+			results := list(want[i])
+			for j := range min(len(results), len(p.queued)) {
+				p.noteSuccess(p.queued[j], results[j])
+			}
 			p.queued = nil
 		}
 		p.requireEqual(words, want[i], got[i])

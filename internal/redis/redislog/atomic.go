@@ -23,7 +23,7 @@ import (
 // reply is lost, the caller therefore knows in which epoch to look for the records.
 
 var (
-	atomicSource = source("epoch", "require_epoch", "removed", "lastids", "keyindex", "atomic")
+	atomicSource = source("atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	fenceScript  = script("fence")
 )
@@ -159,8 +159,8 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 	}
 	if c.appends == 0 {
 		w.forgetDoubtfulEpoch()
-		c.keys.add(stream.Key(), IndexKey(stream), LastIDsKey(stream), TrimMarkKey(stream), UndoKey(stream), FenceKey(stream, w.token))
-		c.args.add(paddedEntryID(newestAtConnect), w.epoch)
+		c.keys.add(stream.Key(), IndexKey(stream), LastIDsKey(stream), TrimMarkKey(stream), UndoKey(stream), EpochKey(stream), FenceKey(stream, w.token))
+		c.args.add(w.epoch, paddedEntryID(newestAtConnect))
 	}
 	if a.IfLast != nil {
 		c.args.add("IF", a.Key, w.condition(a, v))
@@ -217,18 +217,18 @@ func (w *Writer) endAtomic() {
 	if c.appends == 0 {
 		return
 	}
-	c.args.add(strconv.FormatInt(millis(c.window), 10), w.log.epochRequirement())
-	c.keys.add(EpochKey(w.log.stream))
-	c.window = 0
 	name, script := "EVAL", atomicSource
 	if c.loaded {
 		name, script = "EVALSHA", atomicHash
 	}
 	w.conn.SendEncoded(func(out []byte) []byte {
-		head := encoded{bytes: appendLength(out, '*', 3+c.keys.words+c.args.words)}
+		head := encoded{bytes: appendLength(out, '*', 5+c.keys.words+c.args.words)}
 		head.add(name, script, strconv.Itoa(c.keys.words))
-		return append(append(head.bytes, c.keys.bytes...), c.args.bytes...)
+		head.bytes = append(head.bytes, c.keys.bytes...)
+		head.add(w.log.epochRequirement(), strconv.FormatInt(millis(c.window), 10))
+		return append(head.bytes, c.args.bytes...)
 	})
+	c.window = 0
 	c.sent = append(c.sent, sentCall{c.appends, w.epoch})
 	c.loaded = true
 	c.keys = encoded{bytes: c.keys.bytes[:0]}

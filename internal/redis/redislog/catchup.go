@@ -92,7 +92,7 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 	if err != nil {
 		return nil, err
 	}
-	if entry, ok := replies[3].([]byte); ok { // see cover.lua
+	if entry, ok := replies[3].([]byte); ok { // see lib/cover.lua
 		fillTo, err := idAtOrBelow(string(entry))
 		if err != nil {
 			return nil, err
@@ -235,7 +235,7 @@ func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	catchUp, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
 	err = l.with(ctx, "fill catch-up stream of "+g.Group, func(s *session) error {
-		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
+		s.send(command{"MULTI"}, eval(fillScript, append(l.memberKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
 			s.sendCopy(catchUp, rec)
 		}
@@ -264,6 +264,6 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 // asserts that the archive contains no further record up to through. done is false if the group is
 // not ready, or another process has changed it.
 func (l *Log) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
-	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
+	cmd := eval(returnScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
 	return query(ctx, l, "end catch-up of "+g.Group, cmd, redis.Bool)
 }

@@ -83,7 +83,7 @@ type trailingCheck struct {
 
 func (c *trailingCheck) command() command {
 	if c.log.watchesRemovals() {
-		return append(c.log.stateCommand(), "deleted")
+		return append(c.log.stateCommand(), true) // with State.Deleted
 	}
 	if c.log.archived {
 		return c.log.stateCommand()

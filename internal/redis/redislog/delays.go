@@ -20,7 +20,7 @@ import (
 // Delays are stored as set elements of the form "<group>:delay:<ms>", so that [Group.Signals] can
 // read them with the same SUNION as the other signals.
 
-// delayInfix must match scripts/delays.lua.
+// delayInfix must match scripts/lib/delays.lua.
 const delayInfix = ":delay:"
 
 // maxWait caps the time until an entry is due, because another client can write an ID that lies far

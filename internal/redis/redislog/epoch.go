@@ -24,9 +24,9 @@ import (
 const MarkerGroup = "evtlog:epoch"
 
 var (
-	stateScript            = script("epoch", "removed", "state")
-	beginEpochScript       = script("epoch", "begin_epoch", "state")
-	publishWatermarkScript = checkedScript("deliveries", "shared", "removed", "cover", "windows", "publish_watermark")
+	stateScript            = script("state")
+	beginEpochScript       = script("begin_epoch")
+	publishWatermarkScript = script("publish_watermark")
 )
 
 // Phase says what is known about a stream's data in Redis.
@@ -143,18 +143,13 @@ func stateOf(reply any, err error) (State, error) {
 	return s, err
 }
 
-// checkedScript returns a script that begins with the epoch check. Call it through [Log.evalReady]
-// or [Log.evalIn], with the live stream as the first key.
-func checkedScript(names ...string) *redis.Script {
-	return script(append([]string{"epoch", "require_epoch"}, names...)...)
-}
-
-// evalReady returns a command that fails with [evtlog.ErrRecovering] if the stream needs recovery.
+// evalReady returns a command that fails with [evtlog.ErrRecovering] if the stream needs recovery. It adds
+// the last key and the last argument, which the script must pass to check_epoch.
 func (l *Log) evalReady(script *redis.Script, keys []string, args ...any) command {
 	return l.evalChecked(l.epochRequirement(), script, keys, args)
 }
 
-// evalIn returns a command that fails with [evtlog.ErrRecovering] if in.Epoch has ended.
+// evalIn is like evalReady, but the command fails only if in.Epoch has ended.
 func (l *Log) evalIn(in State, script *redis.Script, keys []string, args ...any) command {
 	return l.evalChecked(cmp.Or(in.Epoch, "ended"), script, keys, args)
 }
@@ -164,7 +159,7 @@ func (l *Log) evalChecked(requirement string, script *redis.Script, keys []strin
 	return append(eval(script, keys, args...), requirement)
 }
 
-// epochRequirement returns the argument of require_epoch.lua that corresponds to [Log.NeedsRecovery].
+// epochRequirement returns the argument of lib/check_epoch.lua that corresponds to [Log.NeedsRecovery].
 func (l *Log) epochRequirement() string {
 	if l.archived {
 		return string(Ready)

@@ -229,7 +229,7 @@ func (g *Group) Check(ctx context.Context, last evtid.ID) (state GroupState, err
 	if err != nil {
 		return state, err
 	}
-	cmd := g.log.evalReady(checkScript, g.log.placeKeys(g.name), g.name, positionOf(last))
+	cmd := g.log.evalReady(checkScript, append(g.log.groupKeys(g.name), GroupStartKey(g.log.stream, g.name)), g.name, positionOf(last))
 	err = g.log.exec(ctx, "check group "+g.name, cmd, func(reply any) error {
 		ids, err := stringsOf(reply)
 		if err != nil {
@@ -469,7 +469,7 @@ func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool
 	if dryRun {
 		return plan, nil
 	}
-	if err := g.log.exec(ctx, "seek "+g.name, g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move"), nil); err != nil {
+	if err := g.log.exec(ctx, "seek "+g.name, g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move", ""), nil); err != nil {
 		return plan, err
 	}
 	_ = g.PruneFailures(ctx) // best effort, because the members also prune
@@ -483,7 +483,7 @@ func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err err
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
-	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back")
+	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back", "")
 	return query(ctx, g.log, "seek back "+g.name, cmd, redis.Bool)
 }
 

@@ -331,11 +331,11 @@ func (p *indexPage) receiveRecords(s *session, count int) error {
 }
 
 // The key index is built lazily by the scripts that need it, so plain appends do not touch it, and
-// deleting it is always safe. scripts/keyindex.lua describes its format.
+// deleting it is always safe. scripts/lib/key_index.lua describes its format.
 
 var (
-	keyReadScript  = script("lastids", "keyindex", "keyread")
-	keyPruneScript = script("lastids", "keyindex", "keyprune")
+	keyReadScript  = script("keyread")
+	keyPruneScript = script("keyprune")
 )
 
 // positionSize is the length of a padded entry ID.
@@ -368,7 +368,7 @@ func (l *Log) PruneIndex(ctx context.Context) error {
 	const op = "prune the index of"
 	again, err := query(ctx, l, op, command{"EXISTS", IndexKey(l.stream)}, redis.Bool)
 	for again && err == nil {
-		again, err = query(ctx, l, op, eval(keyPruneScript, l.indexKeys()), redis.Bool)
+		again, err = query(ctx, l, op, eval(keyPruneScript, []string{l.stream.Key(), IndexKey(l.stream)}), redis.Bool)
 	}
 	return err
 }
@@ -378,7 +378,7 @@ func (l *Log) DropIndex(ctx context.Context) error {
 	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream), LastIDsKey(l.stream)}, nil)
 }
 
-// DropLastIDs deletes the cache of last IDs (see scripts/lastids.lua). A caller that erases or expires
+// DropLastIDs deletes the cache of last IDs (see scripts/lib/last_ids.lua). A caller that erases or expires
 // records must call DropLastIDs or DropIndex after trimming those records from Redis. Otherwise IfLast
 // could still accept the ID of a removed record.
 func (l *Log) DropLastIDs(ctx context.Context) error {

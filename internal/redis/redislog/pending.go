@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// maxAttempts limits the delivery count of an entry, as scripts/deliveries.lua does. XNACK FATAL sets
+// maxAttempts limits the delivery count of an entry, as scripts/lib/deliveries.lua does. XNACK FATAL sets
 // the count to 2^63-1, and one more delivery makes it negative.
 const maxAttempts = 100_000_000
 

@@ -12,7 +12,7 @@ import (
 )
 
 // goneBody is stored in the id field of a catch-up stream's entry as a placeholder, if the body was
-// already deleted or was too large for a script to move. It must match scripts/shared.lua.
+// already deleted or was too large for a script to move. It must match scripts/lib/missed.lua.
 const goneBody = "gone"
 
 // Entry is one entry of a stream as a group reads it.

@@ -13,14 +13,14 @@ import (
 // dealt with such removals, it adds them to the field "others".
 //
 // A group loses no archived record to such a removal. The trim mark is raised over the removed records
-// (cover.lua), so that groups receive their unread records from the archive as after any trim. Pending
+// (lib/cover.lua), so that groups receive their unread records from the archive as after any trim. Pending
 // entries move to the catch-up stream as placeholders, until the archiver calls [Log.RestorePending].
 
 var (
-	removalsScript       = checkedScript("deliveries", "shared", "removed", "cover", "removals")
-	protectScript        = script("if_removed", "epoch", "deliveries", "shared", "removed", "cover", "protect")
-	requestRestoreScript = checkedScript("removed", "request_restore")
-	restorePendingScript = checkedScript("deliveries", "shared", "restore_pending")
+	removalsScript       = script("removals")
+	protectScript        = script("protect")
+	requestRestoreScript = script("request_restore")
+	restorePendingScript = script("restore_pending")
 )
 
 // Removals describes entries that other Redis clients have removed.

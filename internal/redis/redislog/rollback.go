@@ -19,10 +19,10 @@ import (
 // given epoch has ended.
 
 var (
-	divergeScript     = checkedScript("deliveries", "shared", "removed", "diverge")
-	undoScript        = checkedScript("deliveries", "shared", "removed", "windows", "undo")
-	restoreKeysScript = checkedScript("restore_keys")
-	keysMissingScript = checkedScript("keys_missing")
+	divergeScript     = script("diverge")
+	undoScript        = script("undo")
+	restoreKeysScript = script("restore_keys")
+	keysMissingScript = script("keys_missing")
 )
 
 // Diverge begins a new epoch in the phase [Diverged], and raises the stream's last ID and the trim

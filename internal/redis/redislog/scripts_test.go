@@ -164,7 +164,7 @@ func TestRemovalsScript(t *testing.T) {
 func TestFillScript(t *testing.T) {
 	t.Parallel()
 	catchUp := "FILL 5 6; GROUP g " + laggingPosition + "; XADD S:trimmed 4-0 t 1; "
-	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed", "S:late:", "S:erasures"}, []scriptTest{
+	runScripts(t, fillScript, []string{"S", "S:late:g", "S:late:", "S:erasures"}, []scriptTest{
 		{"records may follow", catchUp, `g 0-0 ""`, "1", "S 5 6 · g at end · late at 0"},
 		{"another process was faster", catchUp + "XADD S:late:g 1-0 n 1", `g 0-0 ""`, "0", "S 5 6 · g at end"},
 		{"the group is not late any more", "FILL 1 6; GROUP g 0", `g 0-0 ""`, "0", "S 1 2 3 4 5 6 · g at 0"},
@@ -176,7 +176,7 @@ func TestFillScript(t *testing.T) {
 		{"what is finished goes", catchUp + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; READ g m 2; XACK S:late:g g 1-0", `g`, "1",
 			"S 5 6 · g at end · late 2 at 2 pending 2:m"},
 	})
-	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed"}, []scriptTest{
+	runScripts(t, returnScript, []string{"S", "S:late:g", "S:trimmed"}, []scriptTest{
 		{"it returns", catchUp + "XADD S:late:g 4-0 n 4; READ g m 1", `g 4-0 4-0`, "1", "S 5 6 · g at 4 · late 4 at 4 pending 4:m"},
 		{"it has not read everything", catchUp + "XADD S:late:g 4-0 n 4", `g 4-0 4-0`, "0", "S 5 6 · g at end · late 4 at 0"},
 		{"more was trimmed meanwhile", catchUp, `g 0-0 3-0`, "0", "S 5 6 · g at end · late at 0"},
@@ -200,18 +200,18 @@ func TestPlaceScript(t *testing.T) {
 			"S 8 9 · g at end · late 3 4 at 3"},
 		{"the stream was deleted, and the group lacks more than its late one has", "FILL 8 9; GROUP x 0; XADD S:late:g 5-0 n 3; XGROUP CREATE S:late:g g 5-0; XADD S:trimmed 6-0 t 1", `g 2-0 create 0-0 ""`, "1",
 			"S 8 9 · g at end · late at 2"},
-		{"moved back", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 move ""`, "1", "S 1 2 3 · g at 1 · late at 1"},
-		{"moved to before the trim", "FILL 4 5; GROUP g 5; XADD S:trimmed 3-0 t 1", `g 0-0 move ""`, "1", "S 4 5 · g at end · late at 0"},
-		{"moved, and only other programs use it", "FILL 1 3; XGROUP CREATE S g 3-0", `g 1-0 move ""`, "1", "S 1 2 3 · g at 1"},
-		{"such a group is moved to before the trim", "FILL 4 5; XGROUP CREATE S g 5-0; XADD S:trimmed 3-0 t 1", `g 0-0 move ""`, "1", "S 4 5 · g at end · late at 0"},
-		{"moved behind the end", "FILL 1 3; GROUP g 0", `g 9-0 move ""`, "1", "S 1 2 3 · g at 3 · late at 9"},
-		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back ""`, "1", "S 1 2 3 · g at 1 · late at 0"},
-		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back ""`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},
-		{"back, and an older entry is pending", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 back ""`, "0", "S 1 2 3 · g at 3 pending 1:m 2:m 3:m · late at 0"},
-		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + laggingPosition + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back ""`, "1", "S 4 5 · g at end · late at 1"},
-		{"back, and it may lack records of a stream that is gone", "FILL 8 9; GROUP g 0; XADD S:late:g 3-0 n 3; XDEL S:late:g 3-0; READ g m 2", `g 5-0 back ""`, "1", "S 8 9 · g at 5 · late at 0"},
-		{"back, and the stream is new", "FILL 8 9; GROUP g 0; XADD S:late:g 5-0 n 3; XDEL S:late:g 5-0; XADD S:trimmed 4-0 t 1", `g 2-0 back ""`, "1", "S 8 9 · g at end · late at 2"},
-		{"back, without a group", "FILL 1 3", `g 1-0 back ""`, "0", "S 1 2 3 · g none"},
+		{"moved back", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 move "" ""`, "1", "S 1 2 3 · g at 1 · late at 1"},
+		{"moved to before the trim", "FILL 4 5; GROUP g 5; XADD S:trimmed 3-0 t 1", `g 0-0 move "" ""`, "1", "S 4 5 · g at end · late at 0"},
+		{"moved, and only other programs use it", "FILL 1 3; XGROUP CREATE S g 3-0", `g 1-0 move "" ""`, "1", "S 1 2 3 · g at 1"},
+		{"such a group is moved to before the trim", "FILL 4 5; XGROUP CREATE S g 5-0; XADD S:trimmed 3-0 t 1", `g 0-0 move "" ""`, "1", "S 4 5 · g at end · late at 0"},
+		{"moved behind the end", "FILL 1 3; GROUP g 0", `g 9-0 move "" ""`, "1", "S 1 2 3 · g at 3 · late at 9"},
+		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back "" ""`, "1", "S 1 2 3 · g at 1 · late at 0"},
+		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back "" ""`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},
+		{"back, and an older entry is pending", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 back "" ""`, "0", "S 1 2 3 · g at 3 pending 1:m 2:m 3:m · late at 0"},
+		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + laggingPosition + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back "" ""`, "1", "S 4 5 · g at end · late at 1"},
+		{"back, and it may lack records of a stream that is gone", "FILL 8 9; GROUP g 0; XADD S:late:g 3-0 n 3; XDEL S:late:g 3-0; READ g m 2", `g 5-0 back "" ""`, "1", "S 8 9 · g at 5 · late at 0"},
+		{"back, and the stream is new", "FILL 8 9; GROUP g 0; XADD S:late:g 5-0 n 3; XDEL S:late:g 5-0; XADD S:trimmed 4-0 t 1", `g 2-0 back "" ""`, "1", "S 8 9 · g at end · late at 2"},
+		{"back, without a group", "FILL 1 3", `g 1-0 back "" ""`, "0", "S 1 2 3 · g none"},
 	})
 }
 
@@ -221,7 +221,7 @@ func TestCheckScript(t *testing.T) {
 	runScripts(t, checkScript, keys, []scriptTest{
 		{"everything is finished", "FILL 1 3; GROUP g 3", `g 0-0 ""`, `["" "3" "" "" ""]`, "S 1 2 3 · g at 3 · late at 0"},
 		{"an entry is pending", "FILL 1 3; GROUP g 1; READ g m 2; SET S:began:g 1-0", `g 0-0 ""`, `["" "3" "2" "1" ""]`, "S 1 2 3 · g at 3 pending 2:m 3:m · late at 0"},
-		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + laggingPosition, `g 0-0 ""`, `["" "1" "1" "" "late"]`,
+		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + laggingPosition, `g 0-0 ""`, `["" "1" "1" "" "lagging"]`,
 			"S 3 · g at end pending 3:m · late 1 at 1 pending 1:m"},
 		{"no group", "FILL 1 3", `g 0-0 ""`, "[]", "S 1 2 3 · g none"},
 		{"ahead", "FILL 1 3; GROUP g 9", `g 2-0 ""`, `["" "2" "" "" "" "9"]`, "S 1 2 3 · g at 2 · late at 0"},

@@ -62,7 +62,7 @@ func (g *Group) Missed(ctx context.Context) (span Span, err error) {
 	return span, err
 }
 
-// missedPrefix is the argument for note_missed in shared.lua.
+// missedPrefix is the argument for note_missed in lib/missed.lua.
 func (l *Log) missedPrefix() string {
 	if l.stream.Adopted() {
 		return ""

@@ -79,7 +79,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived()}
 	for _, step := range [][2]string{{"XGROUP CREATE orders g 0", ":1"}, {"XREADGROUP GROUP g w STREAMS orders >", ":1"}, {"XACK orders g 1-0", ":0"}} {
 		srv.Do(strings.Fields(step[0])...)
-		err := l.exec(t.Context(), "trim", l.evalReady(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
+		err := l.exec(t.Context(), "trim", l.evalReady(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true, ""), nil)
 		if n := srv.Do("XLEN", "orders"); err != nil || n != step[1] {
 			t.Errorf("after %s the length is %s: %v", step[0], n, err)
 		}
@@ -91,7 +91,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 // after the append-only file was replayed.
 func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 	t.Parallel()
-	trim := "4 S S:trimmed S:archived S:epoch 99-0 99-1 S:late:  "
+	trim := "4 S S:trimmed S:archived S:epoch 99-0 99-1 S:late:  0  "
 	for name, c := range map[string]struct {
 		setup            string
 		script           *redis.Script

@@ -1,9 +1,11 @@
 -- Creates an empty stream, unless its key exists. Only XGROUP does that without using an ID.
 --
--- KEYS: the stream
--- Reply: 0
-if redis.call('EXISTS', KEYS[1]) == 0 then
-  redis.call('XGROUP', 'CREATE', KEYS[1], 'create', 0, 'MKSTREAM')
-  redis.call('XGROUP', 'DESTROY', KEYS[1], 'create')
+-- Reply: unused.
+
+local live = KEYS[1] -- the live stream
+
+if redis.call('EXISTS', live) == 0 then
+  redis.call('XGROUP', 'CREATE', live, 'create', 0, 'MKSTREAM')
+  redis.call('XGROUP', 'DESTROY', live, 'create')
 end
 return 0

@@ -1,5 +1,11 @@
 -- Makes the atomic appends of a lost connection fail if they still arrive.
 --
--- KEYS: live stream, fence of that connection
-redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1') -- after one write, Redis lets a script continue at maxmemory
-return redis.call('SET', KEYS[2], '1', 'EX', '3600')
+-- Reply: unused.
+
+-- include lib/memory.lua: ignore_memory_limit
+
+local live = KEYS[1]  -- the live stream
+local fence = KEYS[2] -- that connection's fence, which atomic.lua checks
+
+ignore_memory_limit(live)
+return redis.call('SET', fence, '1', 'EX', '3600')

@@ -1,26 +1,27 @@
--- Has two uses for a lagging group. With five keys, it checks that the XADD commands that follow in
--- the same transaction may fill the catch-up stream. With three keys, it returns the group to the
--- live stream.
+-- Checks that the XADD commands that follow in the same transaction may fill a lagging group's catch-up
+-- stream.
 --
--- KEYS: live stream, catch-up stream, trim mark; to fill, also a temporary key and the erasure
--- count
--- ARGV: group, and the expected last ID of the catch-up stream; to fill, the erasure count from
--- before the records were read; to return, the ID up to which the archive has no further records
--- Reply: 1 on success; 0 if the group is not ready, another process has changed it, or the records
--- may have been erased
-local live, catchup, trimmed, temporary = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local group, newest, through = ARGV[1], ARGV[2], not temporary and ARGV[3]
-local erased = temporary and (redis.call('GET', KEYS[5]) or '') ~= ARGV[3]
-local read = position_of(catchup, group)
-if erased or not read or position_of(live, group) ~= LAGGING_POSITION or last_id(catchup) ~= newest then
-  -- Renaming the stream turns the following XADD NOMKSTREAM commands into no-ops.
-  if temporary then redis.pcall('RENAME', catchup, temporary) end
-  return 0
-end
+-- Reply: 1 on success, or 0 if another process has changed the group, or the records may have been erased.
 
-if through then
-  remove_finished(catchup, group)
-  if has_above(catchup, read) or has_above(trimmed, through) then return 0 end
-  recreate_group(live, group, later(through, newest))
-end
-return 1
+-- include lib/catch_up.lua: LAGGING_POSITION
+-- include lib/groups.lua: position_of
+-- include lib/memory.lua: ignore_memory_limit
+-- include lib/streams.lua: last_id
+
+local live = KEYS[1]      -- the live stream
+local catch_up = KEYS[2]  -- the group's catch-up stream
+local temporary = KEYS[3] -- a Redis key that is otherwise unused
+local erasures = KEYS[4]  -- the erasure counter
+
+local group = ARGV[1]             -- the group's name
+local newest = ARGV[2]            -- the last ID of the catch-up stream that the caller expects
+local expected_erasures = ARGV[3] -- the erasure counter before the records were read, or ''
+
+ignore_memory_limit(live)
+
+local erased = (redis.call('GET', erasures) or '') ~= expected_erasures
+local is_lagging = position_of(catch_up, group) and position_of(live, group) == LAGGING_POSITION
+if not erased and is_lagging and last_id(catch_up) == newest then return 1 end
+-- Renaming the stream turns the following XADD NOMKSTREAM commands into no-ops.
+redis.pcall('RENAME', catch_up, temporary)
+return 0

@@ -1,25 +1,38 @@
 -- Extends the key index by one step, and reads a page of one key's indexed records.
 --
--- KEYS: live stream, key index, last IDs
--- ARGV: key, exclusive lower position, inclusive upper position, maximum records, maximum bytes, 1
--- for newest first, and how many records to return in full
--- Reply: the first records as from XRANGE; the index members of the remaining records,
--- concatenated; and the cursor if the index does not cover the range yet, or ''. After the error
--- BEHIND, call again.
-redis.pcall('XTRIM', live, 'MINID', '0-1') -- after one write, Redis lets a script continue at maxmemory
-local prefix, after, to, room = ARGV[1] .. '\0', ARGV[2], ARGV[3], tonumber(ARGV[5])
-local reverse, here = ARGV[6] == '1', tonumber(ARGV[7])
-local cursor, complete = update()
-local reach = not complete and position(cursor) < to and cursor or ''
-local first = first_position(live)
+-- Reply: the first records as from XRANGE; the index members of the remaining records, concatenated; and
+-- the cursor if the index does not cover the range yet, or ''. After the error BEHIND, call again.
+
+-- include lib/key_index.lua: key_and_size, update_index
+-- include lib/memory.lua: ignore_memory_limit
+-- include lib/padded_ids.lua: first_padded_id, padded_id
+
+local live = KEYS[1]     -- the live stream
+local index = KEYS[2]    -- the key index
+local last_ids = KEYS[3] -- the cache of last IDs
+
+local key = ARGV[1]                 -- the record key
+local after = ARGV[2]               -- the exclusive lower bound, as a padded ID
+local to = ARGV[3]                  -- the inclusive upper bound, as a padded ID
+local limit = ARGV[4]               -- the most records in the page
+local max_bytes = tonumber(ARGV[5]) -- the size at which the page ends
+local reverse = ARGV[6] == '1'      -- whether the newest record comes first
+local in_full = tonumber(ARGV[7])   -- how many records to return with their bodies
+
+ignore_memory_limit(live)
+
+local cursor, complete = update_index(live, index, last_ids)
+local reach = not complete and padded_id(cursor) < to and cursor or ''
+local first = first_padded_id(live)
 if not first or reverse and reach ~= '' then return {{}, '', reach} end
 
+local prefix, room = key .. '\0', max_bytes
 local low, high = after < first and '[' .. prefix .. first or '(' .. prefix .. after, '[' .. prefix .. to
-local members = reverse and redis.call('ZREVRANGEBYLEX', index, high, low, 'LIMIT', '0', ARGV[4])
-  or redis.call('ZRANGEBYLEX', index, low, high, 'LIMIT', '0', ARGV[4])
+local members = reverse and redis.call('ZREVRANGEBYLEX', index, high, low, 'LIMIT', '0', limit)
+  or redis.call('ZRANGEBYLEX', index, low, high, 'LIMIT', '0', limit)
 local page, deleted, others = {}, {}, ''
 for i, member in ipairs(members) do
-  if i > here then
+  if i > in_full then
     others = table.concat(members, '', i)
     break
   end

@@ -1,6 +1,10 @@
 -- Pauses a group.
 --
--- KEYS: the set of paused groups
--- ARGV: group
-redis.call('SREM', KEYS[1], ARGV[1]) -- after one write, Redis lets a script continue at maxmemory
-return redis.call('SADD', KEYS[1], ARGV[1])
+-- Reply: unused.
+
+local paused = KEYS[1] -- the set of paused groups
+
+local group = ARGV[1] -- the group's name
+
+redis.call('SREM', paused, group) -- after one write, Redis lets a script continue at maxmemory
+return redis.call('SADD', paused, group)

@@ -2,35 +2,45 @@
 -- asked to retry. An item is the record's ID followed by the dead letter's ID. 'add' queues the
 -- item, 'count' records a delivery attempt, and 'remove' deletes it.
 --
--- KEYS: sorted set of the items; hash of their bodies, their attempts and the sum of their bytes;
--- set of the groups that have items; lease of the member that handles them
--- ARGV: "<group>:redrive", the item, and one of these operations:
---   'add', body, limit of bytes    Reply: 0 if the queue is full
---   'count', holder of the lease   Reply: 0 if the item is gone, or another member has the lease
---   'remove'
-local queue, bodies, groups, lease = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local group, item, op = ARGV[1], ARGV[2], ARGV[3]
-local size = redis.call('HSTRLEN', bodies, item)
+-- Reply: 0 if 'add' finds the queue full, or if 'count' finds that the item is gone or that the lease has
+-- another owner. Otherwise 1.
 
-if op == 'add' then
+-- include lib/leases.lua: parse_lease
+
+local redrive_queue = KEYS[1]  -- the sorted set of the items in the group's redrive queue
+local redrive_bodies = KEYS[2] -- the hash of those items' bodies and attempts, and of their total size
+local redrive_groups = KEYS[3] -- the set of groups whose redrive queue has items
+local redrive_lease = KEYS[4]  -- the lease of the member that handles the redrive queue
+
+local redrive_element = ARGV[1] -- the group's element in redrive_groups
+local item = ARGV[2]            -- the item to change
+local operation = ARGV[3]       -- 'add', 'count' or 'remove'
+-- ARGV[4...]: for 'add', the item's body and the queue's limit in bytes. For 'count', the owner of the
+-- lease.
+
+local size = redis.call('HSTRLEN', redrive_bodies, item)
+
+if operation == 'add' then
+  local body, max_bytes = ARGV[4], tonumber(ARGV[5])
   if size > 0 then return 1 end
-  if tonumber(redis.call('HGET', bodies, 'bytes') or 0) >= tonumber(ARGV[5]) then return 0 end
-  redis.call('HSET', bodies, item, ARGV[4])
-  redis.call('HINCRBY', bodies, 'bytes', #ARGV[4])
-  redis.call('ZADD', queue, 0, item)
-  redis.call('SADD', groups, group)
-elseif op == 'count' then
-  local holder = (redis.call('GET', lease) or ''):match('^(.*) %d+$') -- see lease.lua
-  if size == 0 or holder ~= ARGV[4] then return 0 end
-  redis.call('HDEL', bodies, '') -- after one write, Redis lets a script continue at maxmemory
-  redis.call('HINCRBY', bodies, item .. ':attempts', 1)
+  if tonumber(redis.call('HGET', redrive_bodies, 'bytes') or 0) >= max_bytes then return 0 end
+  redis.call('HSET', redrive_bodies, item, body)
+  redis.call('HINCRBY', redrive_bodies, 'bytes', #body)
+  redis.call('ZADD', redrive_queue, 0, item)
+  redis.call('SADD', redrive_groups, redrive_element)
+elseif operation == 'count' then
+  local owner = ARGV[4]
+  local holder = parse_lease(redis.call('GET', redrive_lease))
+  if size == 0 or holder ~= owner then return 0 end
+  redis.call('HDEL', redrive_bodies, '') -- after one write, Redis lets a script continue at maxmemory
+  redis.call('HINCRBY', redrive_bodies, item .. ':attempts', 1)
 else
-  redis.call('ZREM', queue, item)
-  redis.call('HDEL', bodies, item, item .. ':attempts')
-  redis.call('HINCRBY', bodies, 'bytes', 0 - size)
-  if redis.call('ZCARD', queue) == 0 then
-    redis.call('DEL', bodies, lease)
-    redis.call('SREM', groups, group)
+  redis.call('ZREM', redrive_queue, item)
+  redis.call('HDEL', redrive_bodies, item, item .. ':attempts')
+  redis.call('HINCRBY', redrive_bodies, 'bytes', 0 - size)
+  if redis.call('ZCARD', redrive_queue) == 0 then
+    redis.call('DEL', redrive_bodies, redrive_lease)
+    redis.call('SREM', redrive_groups, redrive_element)
   end
 end
 return 1

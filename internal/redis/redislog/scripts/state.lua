@@ -1,17 +1,15 @@
 -- Reads a State (see epoch.go). It changes nothing.
 --
--- KEYS: live stream, watermark, trim mark
--- ARGV: 'deleted' to read State.Deleted too, which requires removed.lua
-local trimmed = redis.call('XRANGE', KEYS[3], '-', '+', 'COUNT', 1)[1]
-local rest = stored[3] and redis.call('HMGET', epoch_key, 'rolled_back', 'commit', 'window') or {}
-local deleted = '0-0'
-if ARGV[1] == 'deleted' and phase == 'ready' then
-  local info, described = {}, redis.call('XINFO', 'STREAM', KEYS[1])
-  for i = 1, #described, 2 do info[described[i]] = described[i + 1] end
-  if info['max-deleted-entry-id'] ~= deleted and uncounted(info) > 0 then deleted = info['max-deleted-entry-id'] end
-end
-return {
-  keys_missing or '0-0', phase, epoch, phase ~= 'missing' and 1 or redis.call('EXISTS', KEYS[1]),
-  redis.call('GET', KEYS[2]) or '', trimmed and trimmed[1] or '0-0', rest[1] or '0-0', deleted,
-  stored[4] or '', rest[2] or '0', rest[3] or '0',
-}
+-- Reply: the fields of the State: KeysMissing, Phase, Epoch, Exists, Published, Trimmed, RolledBack,
+-- Deleted, and the three Settings.
+
+-- include lib/read_state.lua: read_state
+
+local live = KEYS[1]      -- the live stream
+local watermark = KEYS[2] -- the published watermark
+local trim_mark = KEYS[3] -- the stream whose only entry is the trim mark
+local epoch_key = KEYS[4] -- the epoch hash
+
+local with_deleted = ARGV[1] == '1' -- whether to read State.Deleted too; may be omitted
+
+return read_state(live, watermark, trim_mark, epoch_key, with_deleted)

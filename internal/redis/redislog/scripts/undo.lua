@@ -5,11 +5,31 @@
 -- field is named after the Redis key of an idempotency key that the call set, and is empty. The value
 -- of such a Redis key begins with the entry ID of the record that set it.
 --
--- KEYS: live stream, undo, key index, last IDs
--- ARGV: the entry IDs of the published watermark and of the archive's watermark
--- Reply: 1 if the script must be called again, or 0; then, for each call whose records were
--- deleted, the first and the last ID and their number
-local live, undo, published, archived = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
+-- Reply: 1 if the script must be called again, or 0; then, for each call whose records were deleted, a list
+-- of the first ID, the last ID and the number of records.
+
+-- include lib/check_epoch.lua: check_epoch
+-- include lib/epoch.lua: RECOVERING
+-- include lib/groups.lua: groups_of
+-- include lib/ids.lua: less
+-- include lib/memory.lua: ignore_memory_limit
+-- include lib/removed.lua: count_removed, removed_key
+-- include lib/windows.lua: start_windows
+
+local live = KEYS[1]      -- the live stream
+local undo = KEYS[2]      -- the undo stream
+local index = KEYS[3]     -- the key index
+local last_ids = KEYS[4]  -- the cache of last IDs
+local epoch_key = KEYS[5] -- the epoch hash
+
+local published = ARGV[1]   -- the entry ID of the published watermark
+local archived = ARGV[2]    -- the entry ID of the archive's watermark
+local requirement = ARGV[3] -- the epoch or phase that check_epoch requires
+
+if not check_epoch(live, epoch_key, requirement) then return {err = RECOVERING} end
+ignore_memory_limit(live)
+local removed = removed_key(epoch_key)
+
 local groups, reply = groups_of(live), {1}
 
 -- budget limits the work, so that the script takes a few milliseconds.
@@ -31,7 +51,7 @@ local function delete_records(first, last)
   if #ids == 0 then return end
   for _, g in ipairs(groups) do redis.call('XACK', live, g.name, unpack(ids)) end
   redis.call('XDEL', live, unpack(ids))
-  count_removed('own', #ids)
+  count_removed(removed, 'own', #ids)
   reply[#reply + 1] = {ids[1], ids[#ids], #ids}
   budget = budget - #ids
 end
@@ -39,7 +59,7 @@ end
 while budget > 0 do
   local entry = redis.call('XREVRANGE', undo, '+', '(' .. published, 'COUNT', 1)[1]
   if not entry then
-    redis.call('UNLINK', undo, KEYS[3], KEYS[4])
+    redis.call('UNLINK', undo, index, last_ids)
     reply[1] = 0
     break
   end

@@ -1,5 +1,4 @@
--- Helpers for the set of group delays, whose elements have the form "<group>:delay:<ms>". This file
--- is prepended to the scripts that use it.
+-- Maintains the set of group delays, whose elements have the form "<group>:delay:<ms>".
 
 -- stored_delay returns the element of a group, or nil.
 local function stored_delay(delays, group)
@@ -17,4 +16,3 @@ local function store_delay(delays, group, ms)
   if new then redis.call('SADD', delays, new) end
   return true
 end
-

@@ -1,5 +1,5 @@
--- On an archived stream, an idempotency key has no TTL until its record is archived, because the caller
--- may have to retry for that long. This file is prepended to the scripts that start the TTL.
+-- On an archived stream, an idempotency key has no TTL until its record is archived, because the caller may
+-- have to retry for that long.
 
 -- start_windows starts the TTL of the idempotency keys in an entry of the undo stream (see undo.lua).
 local function start_windows(fields)
