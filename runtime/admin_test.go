@@ -164,7 +164,7 @@ func TestTrimWithoutAnArchiveSeesAnArchiverThatHasPublishedNothing(t *testing.T)
 	t.Parallel()
 	_, _, s := startWithStream(t, StreamConfig{})
 	appendMany(t, s, 2)
-	if _, err := s.redis.AcquireLease(t.Context(), "archive", "another process", time.Hour); err != nil {
+	if _, err := s.redis.Lease("archive").Acquire(t.Context(), "another process", time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Trim(t.Context(), evtlog.KeepLast(1)); err == nil || !strings.Contains(err.Error(), "another process is archiving") {

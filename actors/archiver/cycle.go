@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/internal/actors/recovery"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/trimming"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -29,7 +30,7 @@ func restartIfOutdated(err error) error {
 // concurrent use, so the actor has one worker and each call of [Archiver.Flush] has another.
 type worker struct {
 	*Archiver
-	lease *trimming.Lease
+	lease *lease.Lease
 	// isFlushing is true while archiveRest runs, which archives even without the lease.
 	isFlushing bool
 	// state contains the epoch in which batches are read, and the watermark after which they are
@@ -54,7 +55,7 @@ type worker struct {
 }
 
 func (a *Archiver) newWorker() *worker {
-	return &worker{Archiver: a, lease: trimming.NewLease(a.log, "archive")}
+	return &worker{Archiver: a, lease: lease.New(a.log.Lease(redislog.ArchiveLease), lease.Config{})}
 }
 
 // holdLease acquires or renews the lease. It returns [evtlog.ErrStandby] if another process holds

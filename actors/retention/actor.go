@@ -8,7 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
-	"github.com/evtlog/evtlog/internal/engine/trimming"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 )
 
 // The messages of the retention actor.
@@ -25,7 +25,7 @@ type (
 type retentionActor struct {
 	*Retention
 	self  *supervise.Self
-	lease *trimming.Lease
+	lease *lease.Lease
 }
 
 // Receive implements [actor.Actor]. Trims run inside Receive, so they never overlap.
@@ -71,7 +71,7 @@ func (r retentionActor) tick(ctx context.Context) error {
 func (r *Retention) Spec() supervise.Spec {
 	return supervise.Spec{Name: "retention", New: func(self *supervise.Self) actor.Actor {
 		r.component.Store(self.Component)
-		return retentionActor{r, self, trimming.NewLease(r.log, "trim")}
+		return retentionActor{r, self, lease.New(r.log.Lease("trim"), lease.Config{})}
 	}}
 }
 

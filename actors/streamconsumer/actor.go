@@ -135,8 +135,8 @@ func (a *memberActor) startRenewal() {
 	var ctx context.Context
 	ctx, a.stopRenewal = context.WithCancel(context.Background())
 	a.self.Go(func(context.Context) error {
-		defer a.lease.release()
-		defer a.redrives.release()
+		defer a.lease.release(a.ctx)
+		defer a.redrives.lease.Release(a.ctx)
 		a.renewLoop(ctx)
 		return nil
 	})

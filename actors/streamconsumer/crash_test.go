@@ -73,7 +73,7 @@ func consumeInChild(name string) error {
 		return err
 	}
 	c, err := newConsumer(cfg, ports{
-		log: newGroupLog(log, cfg.Group), rnd: rand.Float64,
+		log: newGroupLog(log, cfg.Group), lease: leasesOf(log), rnd: rand.Float64,
 		dial: func(ctx context.Context, name string) (groupReader, error) {
 			return log.Group(testGroup).NewReader(ctx, name)
 		},

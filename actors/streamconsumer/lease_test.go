@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -40,7 +41,8 @@ func TestLeasedNamesAreUsedAgain(t *testing.T) {
 	for i := range 24 {
 		m := w.start("", j.handle, func(_ *Config, p *ports) {
 			if i%3 == 0 {
-				p.log = forgetful{p.log}
+				stored := p.lease
+				p.lease = func(name string) storedLease { return forgetful{stored(name)} }
 			}
 		})
 		last = w.append(1)[0]
@@ -57,9 +59,9 @@ func TestLeasedNamesAreUsedAgain(t *testing.T) {
 }
 
 // forgetful does not give leases back, as a process that crashes.
-type forgetful struct{ groupLog }
+type forgetful struct{ storedLease }
 
-func (forgetful) ReleaseLease(context.Context, string, string) error { return nil }
+func (forgetful) Release(context.Context, string) error { return nil }
 
 // Members without a name share the work under names of their own. A name that was
 // released is leased again.
@@ -143,6 +145,9 @@ func TestLostNameIsFenced(t *testing.T) {
 	}
 }
 
+// expiredName returns a name whose lease is not valid, although no renewal has noticed that yet.
+func expiredName() *heldName { return &heldName{"member-1", lease.New(nil, lease.Config{})} }
+
 // A frozen process finds out by its own clock, before it offers anything.
 func TestExpiredNameIsNotTrusted(t *testing.T) {
 	t.Parallel()
@@ -159,8 +164,7 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 	}
 	m := w.start("", j.handle)
 	<-began
-	r, past := m.current.Load(), time.Now().Add(-time.Second)
-	r.lease.held.Store(&heldName{"member-1", past}) // as if an hour had passed
+	m.current.Load().lease.held.Store(expiredName()) // as if an hour had passed
 	close(release)
 	w.settle()
 	// Its lease is still there, so it has the name again; but it has started over, as if
@@ -199,8 +203,8 @@ func TestRecordsReceivedAfterTheNameWasLostAreNotHandled(t *testing.T) {
 	w.abandon("member-1", 2)
 	var j journal
 	cfg := Config{Stream: w.stream, Group: testGroup, Handler: j.handle}
-	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: newGroupLog(w.log, testGroup), rnd: func() float64 { return 0 }}})
-	m.lease.held.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: newGroupLog(w.log, testGroup), lease: leasesOf(w.log), rnd: func() float64 { return 0 }}})
+	m.lease.held.Store(expiredName())
 	if err := m.renew(t.Context()); !errors.Is(err, errNameLost) {
 		t.Fatalf("renew = %v, want errNameLost", err)
 	}
@@ -266,7 +270,7 @@ func (l *touchLog) Release(context.Context, string, []evtid.ID, time.Duration) e
 
 // holdingOne returns a member with one queued record. It does not run.
 func holdingOne(t *testing.T, log groupLog) *member {
-	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a"}.withDefaults(), ports: ports{log: log, rnd: func() float64 { return 0 }}})
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a"}.withDefaults(), ports: ports{log: log, lease: leasesOf(nil), rnd: func() float64 { return 0 }}})
 	m.workers.queue.ready = unconfirmed(tids(1))
 	return m
 }

@@ -324,7 +324,7 @@ func TestReadingAheadNeedsABacklogAndQuickHandlers(t *testing.T) {
 func TestResultIsAcknowledgedBeforeSuspectStarts(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Workers: 4, MaxDeliveries: 3}.withDefaults()
-	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg, ports: ports{rnd: func() float64 { return 0 }}})
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg, ports: ports{lease: leasesOf(nil), rnd: func() float64 { return 0 }}})
 	m.health.report = func(error) {}
 	m.workers.add([]*delivery{{suspect: true, attempts: 3}})
 	if got := m.nextStep(time.Now()); got != stepSuspects {

@@ -38,7 +38,7 @@ var (
 
 // orderedMemberIsActive reports whether a process has the name of the ordered member.
 func (m *member) orderedMemberIsActive() (bool, error) {
-	return m.ports.log.Leased(m.ctx, nameKey(m.cfg.Group, orderedName))
+	return m.ports.lease(nameKey(m.cfg.Group, orderedName)).Exists(m.ctx)
 }
 
 // orderedScheduler is the scheduler of a member with Config.Ordered.

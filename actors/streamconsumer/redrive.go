@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
@@ -14,9 +15,8 @@ import (
 
 // redriveQueue is the member's view of the redrive queue. It is safe for concurrent use.
 type redriveQueue struct {
-	owner    leaseOwner
+	lease    *lease.Lease
 	hasItems atomic.Bool // the queue may have unread items
-	leased   atomic.Bool // this member may have its lease
 }
 
 // due reports whether the queue may have items that were not read.
@@ -26,27 +26,6 @@ func (q *redriveQueue) markDue() { q.hasItems.Store(true) }
 
 func (q *redriveQueue) markRead() { q.hasItems.Store(false) }
 
-func (q *redriveQueue) mayBeLeased() bool { return q.leased.Load() }
-
-// lease takes or extends the lease on the queue. ok is false if another member has it.
-func (q *redriveQueue) lease(ctx context.Context) (ok bool, err error) {
-	q.leased.Store(true)
-	return q.owner.acquire(ctx, redislog.RedriveLease(q.owner.cfg.Group))
-}
-
-// release lets another member take the queue at once.
-func (q *redriveQueue) release() {
-	leased := q.leased.Swap(false)
-	if leased {
-		q.owner.release(redislog.RedriveLease(q.owner.cfg.Group))
-	}
-}
-
-// countAttempt counts a delivery of an item, and reports whether the item is still this member's.
-func (q *redriveQueue) countAttempt(ctx context.Context, item string) (owned bool, err error) {
-	return q.owner.log.CountRedrive(ctx, item, q.owner.token)
-}
-
 // readRedrives gives the next items to the workers, unless another member has the queue.
 func (m *member) readRedrives() error {
 	m.turns.tookBacklogStep(stepRedrive)
@@ -55,7 +34,7 @@ func (m *member) readRedrives() error {
 	if len(held) >= m.cfg.MaxWaiting {
 		return nil
 	}
-	leased, err := m.redrives.lease(m.ctx)
+	leased, err := m.redrives.lease.Acquire(m.ctx)
 	if err != nil {
 		return err
 	}
@@ -67,7 +46,7 @@ func (m *member) readRedrives() error {
 		return err
 	}
 	if len(page)+len(held) == 0 {
-		m.redrives.release()
+		m.redrives.lease.Release(m.ctx)
 	}
 	var deliveries []*delivery
 	for _, r := range page {

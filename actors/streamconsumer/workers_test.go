@@ -415,7 +415,7 @@ func TestFailedCheckOfOwnershipSkipsNoRecord(t *testing.T) {
 	t.Parallel()
 	var j journal
 	var checks atomic.Int32
-	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a", Handler: j.handle}.withDefaults(), ports: ports{rnd: func() float64 { return 0 }}})
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a", Handler: j.handle}.withDefaults(), ports: ports{lease: leasesOf(nil), rnd: func() float64 { return 0 }}})
 	m.workers.confirm = func(context.Context) error {
 		if checks.Add(1) == 1 {
 			return errors.New("connection reset")

@@ -217,7 +217,7 @@ func TestSchedulerOfAnIdleStreamSleepsUntilTheDeadline(t *testing.T) {
 	check(t, err)
 	defer client.Close()
 	wait.For(t, "the lease to expire", func() bool {
-		leased, err := client.Log(streamName).Leased(t.Context(), "deadlines")
+		leased, err := client.Log(streamName).Lease("deadlines").Exists(t.Context())
 		return err == nil && !leased
 	})
 	sleeper.passTwoHours()

@@ -22,6 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/engine/trimming"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -34,7 +35,7 @@ const unattendedChecks = 10
 type Log interface {
 	Unattended(ctx context.Context, g redislog.LaggingGroup, idle time.Duration) (bool, error)
 	trimming.CatchUpLog
-	trimming.LeaseLog
+	Lease(name string) *redislog.StoredLease
 }
 
 // Server serves the lagging groups of one stream. Set the exported fields before the first use. It is
@@ -70,7 +71,7 @@ type recordDue struct{}
 type catchUpActor struct {
 	server *Server
 	self   *supervise.Self
-	lease  *trimming.Lease
+	lease  *lease.Lease
 	filler trimming.Filler
 	// lastCheck is when checkConsumers last queried Redis. unattendedSince stores, for each lagging
 	// group without a consumer, when the group was first found in that state.
@@ -172,7 +173,7 @@ func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 func (s *Server) Spec() supervise.Spec {
 	return supervise.Spec{Name: "catchup", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		s.wakeups.Component.Store(self.Component)
-		l := &catchUpActor{server: s, self: self, lease: trimming.NewLease(s.Log, "late")}
+		l := &catchUpActor{server: s, self: self, lease: lease.New(s.Log.Lease("late"), lease.Config{})}
 		l.filler = trimming.Filler{
 			Log: s.Log, Stream: s.Stream, Archive: s.Archive, Recover: s.Recover,
 			Budget: s.Memory, OnLost: func(lost notice.Lost) { s.Observer.Emit(lost) }, OnIdle: l.checkConsumers,

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 )
 
 const (
@@ -36,8 +37,15 @@ type (
 // worker is the scheduler's actor, and is replaced after a restart. Wake-ups run on their own goroutines.
 type worker struct {
 	*Scheduler
-	self  *supervise.Self
-	lease lease
+	self *supervise.Self
+	// lease selects the process that wakes the stream's entities. It is separate from the archiver's
+	// lease, whose holder may run no entities.
+	//
+	// A sleeping scheduler lets the lease expire. Each other process then takes the lease in turn, brings
+	// its own index up to date, and sets its own alarm for the next deadline. If one process dies, the
+	// others still wake up in time, so nobody has to poll the lease of an idle stream.
+	lease *lease.Lease
+
 	slots slots
 	index *index
 
@@ -73,7 +81,7 @@ func (w *worker) Receive(c actor.Context) {
 	case drainRequest:
 		m.Reply(w.drain(m.Context))
 	case *actor.Restarting, *actor.Stopping:
-		w.lease.release()
+		w.lease.Release(w.self.Context())
 	}
 }
 
@@ -87,10 +95,11 @@ func (w *worker) runCycle() {
 // cycle returns nil if the actor may sleep until the stream changes or the alarm arrives.
 func (w *worker) cycle(ctx context.Context) error {
 	w.firing = false
-	if err := w.lease.refresh(ctx); err != nil {
+	held, err := w.lease.Hold(ctx)
+	if err != nil {
 		return errors.Join(err, w.countTimers())
 	}
-	if !w.lease.held {
+	if !held {
 		w.standBy()
 		return activity.ErrUnfinished
 	}

@@ -2,7 +2,6 @@ package deadlines
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"iter"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -62,7 +62,7 @@ func Start(ctx context.Context, parent *supervise.Component, cfg Config) (*Sched
 func (s *Scheduler) newWorker(self *supervise.Self) actor.Actor {
 	return &worker{
 		Scheduler: s, self: self, index: newIndex(),
-		lease: lease{redis: s.cfg.Redis, owner: rand.Text()},
+		lease: lease.New(s.cfg.Redis.Lease(name), lease.Config{}),
 		slots: slots{limit: max(s.cfg.MaxActive/2, 1)},
 	}
 }

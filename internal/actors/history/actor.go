@@ -10,7 +10,6 @@ package history
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -38,7 +38,7 @@ type historyActor struct {
 	deadStreams        func(context.Context) ([]lifecycle.Stream, error)
 	policy             *lifecycle.Policy
 	interval           time.Duration
-	owner              string
+	lease              *lease.Lease
 	failures           int
 	lastCycleSucceeded bool
 }
@@ -57,12 +57,12 @@ func Specs(policy *lifecycle.Policy, deadStreams func(context.Context) ([]lifecy
 	if interval == 0 {
 		return nil
 	}
-	owner := rand.Text()
+	cycleLease := lease.New(stream.Redis.Lease(name), lease.Config{TTL: interval})
 	return []supervise.Spec{{Name: name, Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		if hasBucket {
 			first.actor.Store(self.Component)
 		}
-		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, policy: policy, interval: interval, owner: owner}
+		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, policy: policy, interval: interval, lease: cycleLease}
 	}}}
 }
 
@@ -74,26 +74,20 @@ func (k *historyActor) Receive(c actor.Context) {
 		k.lastCycleSucceeded = err == nil
 		k.self.Report(err)
 		if err != nil {
-			k.release() // another process may be able to reach the bucket
+			k.lease.Release(k.self.Context()) // another process may be able to reach the bucket
 		}
 		k.self.After(delay, tick{})
 	case firstRecords:
 		k.lastCycleSucceeded = false // Ignore the lease, which a cycle may have taken while the stream was still empty.
 		k.self.Send(tick{})
 	case *actor.Stopping:
-		k.release()
+		k.lease.Release(k.self.Context())
 	}
-}
-
-func (k *historyActor) release() {
-	ctx, cancel := context.WithTimeout(k.self.WorkContext(), time.Second)
-	defer cancel()
-	_ = k.stream.Redis.ReleaseLease(ctx, name, k.owner) // after an error, the lease expires
 }
 
 // runCycle expires and uploads, and returns the delay until the next cycle.
 func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
-	held, err := k.stream.Redis.AcquireLease(ctx, name, k.owner, k.interval)
+	held, err := k.lease.Acquire(ctx)
 	if err != nil {
 		return k.backOff(maxRedisBackoff), err
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -17,7 +18,8 @@ func TestHistoryActorRecoversSoonAfterLongRedisOutage(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	k := historyActor{stream: lifecycle.Stream{Redis: client.Log("q/s")}, interval: time.Hour, owner: "a", failures: 100}
+	k := historyActor{stream: lifecycle.Stream{Redis: client.Log("q/s")}, interval: time.Hour, failures: 100}
+	k.lease = lease.New(k.stream.Redis.Lease(name), lease.Config{})
 	srv.Kill()
 	if delay, err := k.runCycle(t.Context()); err == nil || delay > 5*time.Second {
 		t.Errorf("the next pass is in %s, after the error %v", delay, err)

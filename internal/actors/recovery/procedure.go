@@ -31,7 +31,7 @@ func (r *Recoverer) attempt(ctx context.Context, g goal) error {
 		// and readers report such a fault.
 		_, _ = r.cfg.Dead().AwaitReadable(ctx)
 	}
-	release, err := r.holdLease(ctx, r.leaseOwner)
+	release, err := holdLease(ctx, r.lease)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -13,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -104,13 +104,13 @@ type Recoverer struct {
 	// it can be cancelled.
 	lock     chan struct{}
 	progress progress
-	// leaseOwner identifies this Recoverer in Redis.
-	leaseOwner string
+	// lease is held during each attempt.
+	lease *lease.Lease
 }
 
 // New returns the Recoverer of cfg.Log's stream. It performs no I/O.
 func New(cfg Config) *Recoverer {
-	return &Recoverer{cfg: cfg, log: cfg.Log, stream: cfg.Log.Stream(), lock: make(chan struct{}, 1), bucketLock: make(chan struct{}, 1), leaseOwner: rand.Text()}
+	return &Recoverer{cfg: cfg, log: cfg.Log, stream: cfg.Log.Stream(), lock: make(chan struct{}, 1), bucketLock: make(chan struct{}, 1), lease: newLease(cfg.Log)}
 }
 
 // Await returns the stream's state once the stream is ready, and initialises a new stream. If the

@@ -7,17 +7,12 @@ package writernumber
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
-
-// renewInterval is the time between two renewals of the writer number, a third of the lease's
-// TTL.
-const renewInterval = 10 * time.Second
 
 // Holder holds the number of one runtime. Set the exported fields before the first use. It is safe for
 // concurrent use.
@@ -56,13 +51,11 @@ func spec(number *redislog.WriterNumber) supervise.Spec {
 			switch c.Message().(type) {
 			case *actor.Started:
 				self.Ready()
-				self.After(renewInterval, renew{})
+				self.After(number.Lease.RenewInterval(), renew{})
 			case renew:
-				self.Repeat(renewInterval, renew{}, number.Renew(self.Context()))
+				self.Repeat(number.Lease.RenewInterval(), renew{}, number.Renew(self.Context()))
 			case *actor.Stopping: // after all writers
-				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				defer cancel()
-				_ = number.Release(ctx) // otherwise the lease expires
+				number.Lease.Release(self.Context())
 			}
 		})
 	}}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -24,7 +25,7 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 	}
 	// Take the archiver's lease, which is deleted together with the stream. The owner's name is
 	// constant, so that a retry already holds the lease.
-	held, err := stream.Redis.AcquireLease(ctx, "archive", "delete", time.Second)
+	held, err := stream.Redis.Lease(redislog.ArchiveLease).Acquire(ctx, "delete", time.Second)
 	if err != nil {
 		return err
 	}

@@ -161,7 +161,7 @@ func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func
 // checkNoArchiver returns an error if another process holds the archiver's lease. This detects an
 // archiver that has not stored its archive's identity yet.
 func (s Stream) checkNoArchiver(ctx context.Context) error {
-	leased, err := s.Redis.Leased(ctx, "archive")
+	leased, err := s.Redis.Lease(redislog.ArchiveLease).Exists(ctx)
 	if err != nil {
 		return err
 	}

@@ -9,5 +9,5 @@
 // records from the archive into a separate Redis stream for each group, the catch-up stream. If the
 // stream has no archive, the Filler reports the records as lost.
 //
-// A [Lease] selects the process that does this work. Correctness does not depend on the lease.
+// A lease selects the process that does this work. Correctness does not depend on the lease.
 package trimming

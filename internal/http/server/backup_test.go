@@ -248,10 +248,10 @@ func TestABackupArchivesAStreamWhileAnotherOneIsStuck(t *testing.T) {
 	}
 	defer redis.Close()
 	stuck := redis.Log("shop/a")
-	if held, err := stuck.AcquireLease(ctx, "archive", "another process", time.Hour); !held {
+	if held, err := stuck.Lease("archive").Acquire(ctx, "another process", time.Hour); !held {
 		t.Fatal(err)
 	}
-	defer stuck.ReleaseLease(ctx, "archive", "another process")
+	defer stuck.Lease("archive").Release(ctx, "another process")
 	appendAsWorker(t, s, "shop/a", "shop/b")
 
 	flushing, cancel := context.WithCancel(ctx)

@@ -427,7 +427,7 @@ func (w *workload) handleFailures() {
 
 func (w *workload) redrive() {
 	w.log.Group(w.group).AddRedrive(w.ctx, w.recentID(), w.record(w.recentID()), pick(w.Rand, 10, 1000))
-	w.log.AcquireLease(w.ctx, redislog.RedriveLease(w.group), w.member, time.Hour)
+	w.log.Lease(redislog.RedriveLease(w.group)).Acquire(w.ctx, w.member, time.Hour)
 	redrives, _ := w.log.Group(w.group).Redrives(w.ctx, nil, w.count())
 	for _, r := range redrives {
 		w.oneOf(
@@ -489,9 +489,9 @@ func (w *workload) restorePositions() {
 }
 
 func (w *workload) useLease() {
-	w.log.AcquireLease(w.ctx, "work", w.member, pick(w.Rand, time.Hour, 2*time.Hour))
+	w.log.Lease("work").Acquire(w.ctx, w.member, pick(w.Rand, time.Hour, 2*time.Hour))
 	w.oneOf(
-		func() { w.log.ReleaseLease(w.ctx, "work", w.member) },
+		func() { w.log.Lease("work").Release(w.ctx, w.member) },
 		func() { w.do("PEXPIRE", redislog.LeaseKey(w.log.Stream(), "work"), "36000000") }, // as if the clock had gone back
 	)
 }
@@ -502,7 +502,7 @@ func (w *workload) takeWriterNumbers() {
 		w.must(err)
 		w.now = w.now.Add(w.delay())
 		w.storeClock()
-		pick(w.Rand, number.Renew, number.Release)(w.ctx)
+		pick(w.Rand, func() { number.Renew(w.ctx) }, func() { number.Lease.Release(w.ctx) })()
 	}
 }
 

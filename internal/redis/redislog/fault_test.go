@@ -216,7 +216,7 @@ func TestReplyAfterTimeoutReachesNoOtherCaller(t *testing.T) {
 	for name, call := range map[string]func(context.Context) error{
 		"command": func(ctx context.Context) error { _, err := l.Last(ctx); return err },
 		"page":    func(ctx context.Context) error { _, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 10); return err },
-		"script":  func(ctx context.Context) error { return l.ReleaseLease(ctx, "busy", "me") },
+		"script":  func(ctx context.Context) error { return l.Lease("busy").Release(ctx, "me") },
 	} {
 		for _, cause := range []error{os.ErrDeadlineExceeded, context.Canceled, evtlog.ErrUnavailable} {
 			before := proxy.Accepted()

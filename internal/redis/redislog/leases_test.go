@@ -14,6 +14,7 @@ import (
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -21,9 +22,9 @@ func TestLeaseAtTheMemoryLimit(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	acquire := func(what, owner string) (bool, error) {
-		return l.AcquireLease(t.Context(), what, owner, time.Minute)
+		return l.Lease(what).Acquire(t.Context(), owner, time.Minute)
 	}
-	if ok, err := l.AcquireLease(t.Context(), "w", "a", 10*time.Second); !ok || err != nil {
+	if ok, err := l.Lease("w").Acquire(t.Context(), "a", 10*time.Second); !ok || err != nil {
 		t.Fatal(ok, err)
 	}
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
@@ -113,9 +114,7 @@ func TestAReleasedNumberIsSoonFree(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	n := numberOf(t, l.client, 0)
-	if err := n.Release(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	n.Lease.Release(t.Context())
 	var score int64
 	fmt.Sscan(srv.Do("ZSCORE", keyspace.WritersKey, fmt.Sprint(n.Number())), &score)
 	if ahead := score - time.Now().UnixMilli(); ahead > numberMargin.Milliseconds() {
@@ -157,12 +156,12 @@ func TestLeaseLastsNoLongerThanItsHolderAsked(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	for _, ttl := range []time.Duration{time.Hour, 10 * time.Minute} {
-		if ok, err := l.AcquireLease(t.Context(), "w", "the holder", ttl); !ok || err != nil {
+		if ok, err := l.Lease("w").Acquire(t.Context(), "the holder", ttl); !ok || err != nil {
 			t.Fatal(ok, err)
 		}
 	}
 	srv.Do("PEXPIRE", LeaseKey(l.stream, "w"), "4200000")
-	if ok, err := l.AcquireLease(t.Context(), "w", "another", time.Second); ok || err != nil {
+	if ok, err := l.Lease("w").Acquire(t.Context(), "another", time.Second); ok || err != nil {
 		t.Fatal(ok, err)
 	}
 	reply := srv.Do("PTTL", LeaseKey(l.stream, "w"))
@@ -184,7 +183,7 @@ func TestCancelledLeaseRequestReportsItsOutcome(t *testing.T) {
 	}))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
 	began := time.Now()
-	held, err := l.AcquireLease(ctx, "work", "a", time.Minute)
+	held, err := l.Lease("work").Acquire(ctx, "a", time.Minute)
 	if !held && time.Since(began) < leaseGrace {
 		t.Errorf("the caller does not know that it must release the lease: %v", err)
 	}
@@ -205,4 +204,56 @@ func TestGraceDelaysCancellationButNotTheDeadline(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestLease(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	acquire := func(owner string, want bool) {
+		t.Helper()
+		got, err := l.Lease("skip:g").Acquire(t.Context(), owner, time.Minute)
+		if err != nil || got != want {
+			t.Fatalf("%s: %v, %v", owner, got, err)
+		}
+	}
+	acquire("a", true)
+	acquire("b", false)
+	acquire("a", true)
+	if err := l.Lease("skip:g").Release(t.Context(), "b"); err != nil {
+		t.Fatal(err)
+	}
+	acquire("b", false)
+	if err := l.Lease("skip:g").Release(t.Context(), "a"); err != nil {
+		t.Fatal(err)
+	}
+	acquire("b", true)
+	// It ends by itself.
+	srv.Do("PEXPIRE", LeaseKey(l.stream, "skip:g"), "1")
+	wait.For(t, "the lease has ended", func() bool { return srv.Do("EXISTS", LeaseKey(l.stream, "skip:g")) == ":0" })
+	acquire("a", true)
+}
+
+// TestLeaseHasOneHolder: of many members at once, one gets it.
+func TestLeaseHasOneHolder(t *testing.T) {
+	t.Parallel()
+	_, l := realLog(t)
+	got := make(chan bool)
+	for n := range 8 {
+		go func() {
+			ok, err := l.Lease("x").Acquire(t.Context(), fmt.Sprint("m", n), time.Minute)
+			if err != nil {
+				t.Error(err)
+			}
+			got <- ok
+		}()
+	}
+	holders := 0
+	for range 8 {
+		if <-got {
+			holders++
+		}
+	}
+	if holders != 1 {
+		t.Fatalf("%d holders", holders)
+	}
 }

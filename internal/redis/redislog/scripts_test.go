@@ -256,7 +256,7 @@ func TestScriptsSurviveAFlushedCache(t *testing.T) {
 	for range 2 {
 		srv.Do("SCRIPT", "FLUSH")
 		for range 3 {
-			if held, err := l.AcquireLease(t.Context(), "x", "me", time.Hour); !held || err != nil {
+			if held, err := l.Lease("x").Acquire(t.Context(), "me", time.Hour); !held || err != nil {
 				t.Fatal(held, err)
 			}
 		}

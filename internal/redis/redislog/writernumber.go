@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -31,15 +32,25 @@ var ErrNoWriterNumber = errors.New("all writer numbers are in use")
 // the leases in {emq}:writers. The number 0 is left to the IDs that Redis generates for other clients.
 // A WriterNumber is safe for concurrent use.
 type WriterNumber struct {
+	// Lease keeps the number. Acquire it in each renewal interval, and release it during a clean shutdown,
+	// after which no ID may be generated.
+	Lease *lease.Lease
+	store *numberStore
+}
+
+// numberStore is the [lease.Store] of a writer number. Unlike a [StoredLease], it grants a range of timestamps,
+// which Redis must remember after the lease has ended, so that the next holder's IDs lie above that range.
+// The end of the range identifies the holder, so the store ignores the owner's token.
+type numberStore struct {
 	c *Client
 	// fixed is the configured number, or 0 if any free number will do.
 	fixed int
-	held  atomic.Pointer[numberLease]
+	held  atomic.Pointer[numberRange]
 	mu    sync.Mutex // one renewal at a time
 }
 
-// numberLease allows IDs with this number and a timestamp from first to last, in Unix milliseconds.
-type numberLease struct {
+// numberRange allows IDs with this number and a timestamp from first to last, in Unix milliseconds.
+type numberRange struct {
 	number      int
 	first, last int64
 }
@@ -50,28 +61,38 @@ func (c *Client) TakeWriterNumber(ctx context.Context, fixed int) (*WriterNumber
 	if fixed < 0 || fixed > evtid.MaxNode {
 		return nil, &evtid.NodeError{Node: fixed}
 	}
-	n := &WriterNumber{c: c, fixed: fixed}
+	store := &numberStore{c: c, fixed: fixed}
+	n := &WriterNumber{Lease: lease.New(store, lease.Config{TTL: numberTTL}), store: store}
 	return n, n.Renew(ctx)
 }
 
 // Reserve returns the number, and the earliest timestamp at or after now that a new ID may have, in
 // Unix milliseconds. If ok is false, call Renew first.
 func (n *WriterNumber) Reserve(now int64) (number int, from int64, ok bool) {
-	t := n.held.Load()
+	t := n.store.held.Load()
 	return t.number, max(now, t.first), now+numberMargin.Milliseconds() <= t.last
 }
 
 // Number returns the number.
-func (n *WriterNumber) Number() int { return n.held.Load().number }
+func (n *WriterNumber) Number() int { return n.store.held.Load().number }
 
 // Renew extends the lease to 30 seconds from now. If the lease was lost, Renew takes another
 // number.
-func (n *WriterNumber) Renew(ctx context.Context) error { return n.take(ctx, numberTTL) }
+func (n *WriterNumber) Renew(ctx context.Context) error {
+	_, err := n.Lease.Acquire(ctx)
+	return err
+}
 
-// Release ends the lease during a clean shutdown. No ID may be generated afterwards.
-func (n *WriterNumber) Release(ctx context.Context) error { return n.take(ctx, numberMargin) }
+// Acquire implements [lease.Store].
+func (n *numberStore) Acquire(ctx context.Context, _ string, ttl time.Duration) (held bool, err error) {
+	err = n.take(ctx, ttl)
+	return err == nil, err
+}
 
-func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
+// Release implements [lease.Store]. It keeps the timestamps that may already be in use.
+func (n *numberStore) Release(ctx context.Context, _ string) error { return n.take(ctx, numberMargin) }
+
+func (n *numberStore) take(ctx context.Context, length time.Duration) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	number, last := "", ""
@@ -87,7 +108,7 @@ func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
 		if reply == nil {
 			return fmt.Errorf("%w in Redis at %s", ErrNoWriterNumber, n.c.Addr())
 		}
-		var t numberLease
+		var t numberRange
 		if err := scan(reply, &t.number, &t.last, &t.first); err != nil {
 			return err
 		}
