@@ -107,7 +107,7 @@ func (e *env) checkNothingPending(ctx context.Context, stream string, records in
 		return err
 	}
 	defer client.Close()
-	groups, err := client.Log(streamOf(stream)).Groups(ctx)
+	groups, err := client.Log(streamOf(stream)).Groups().List(ctx)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func TestReconcileReplacesTheArchiveOfAWaitingStream(t *testing.T) {
 	t.Parallel()
 	srv, _ := archivedDeployment(t)
 	ctx, replacement := testContext(t), openArchiveFile(t)
-	if err := openRedisLog(t, srv).EndEpoch(ctx); err != nil {
+	if err := openRedisLog(t, srv).Epoch().End(ctx); err != nil {
 		t.Fatal(err)
 	}
 	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: replacement})

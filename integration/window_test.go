@@ -82,7 +82,7 @@ func TestTimeWindowBoundsHoldAcrossTiers(t *testing.T) {
 
 	// Place the watermark between two records of the same millisecond.
 	var archived evtid.ID
-	state, err := log.BeginEpoch(ctx, redislog.State{Phase: redislog.Missing}, redislog.Checking)
+	state, err := log.Epoch().Begin(ctx, redislog.State{Phase: redislog.Missing}, redislog.Checking)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestTimeWindowBoundsHoldAcrossTiers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := log.FinishRecovery(ctx, state, archived, redislog.Settings{}); err != nil {
+		if err := log.Epoch().FinishRecovery(ctx, state, archived, redislog.Settings{}); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("%d archived, still live too", upTo))

@@ -23,5 +23,5 @@ func (s *Stream) idempotencyWindow() time.Duration {
 func (s *Stream) restartWindow(ctx context.Context, a *redislog.AtomicRequest) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restartTimeout)
 	defer cancel()
-	_ = s.redis.RestartWindow(ctx, a) // the append has failed already, and its next retry calls this again
+	_ = s.redis.IdempotencyKeys().RestartWindow(ctx, a) // the append has failed already, and its next retry calls this again
 }

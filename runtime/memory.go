@@ -61,7 +61,7 @@ func (s *Stream) checkKeyShare(ctx context.Context, a *redislog.AtomicRequest) e
 	if full == nil {
 		return nil
 	}
-	isRetry, err := s.redis.IsRetry(ctx, a)
+	isRetry, err := s.redis.IdempotencyKeys().IsRetry(ctx, a)
 	if err != nil {
 		return err
 	}

@@ -105,7 +105,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 				return
 			}
 		}
-		for peeked, err := range g.stream.redis.AllPending(ctx, info, pendingPerPage) {
+		for peeked, err := range g.stream.redis.Groups().AllPending(ctx, info, pendingPerPage) {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -120,7 +120,7 @@ func (g *Group) pendingPages(ctx context.Context) iter.Seq2[[]PendingRecord, err
 
 // visiblePending returns the records of a page that users may see, including their last errors.
 func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before redislog.State) ([]PendingRecord, error) {
-	state, err := g.stream.redis.State(ctx)
+	state, err := g.stream.redis.Epoch().State(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -111,7 +111,7 @@ func TestLaggingGroupCatchesUp(t *testing.T) {
 		}
 	}
 	wait.For(t, "the group returned", func() bool {
-		lagging, err := w.log.LaggingGroups(t.Context())
+		lagging, err := w.log.CatchUp().LaggingGroups(t.Context())
 		return err == nil && len(lagging) == 0
 	})
 	if got := events[notice.Lost](w); len(got) != 0 {

@@ -34,7 +34,7 @@ func (w *worker) restorePending(ctx context.Context, requests int64) error {
 		return nil
 	}
 	defer w.CatchUp.Notify() // the restore drops the unread records of catch-up streams
-	return restartIfOutdated(w.log.RestorePending(ctx, redislog.PendingRestore{
+	return restartIfOutdated(w.log.CatchUp().RestorePending(ctx, redislog.PendingRestore{
 		In: w.state, Requests: requests, Fetch: tier.Fetcher(w.arch, w.cfg.Stream),
 		OnLost: w.reportLost,
 	}))

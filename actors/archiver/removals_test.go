@@ -62,7 +62,7 @@ func (g countingGroup) read(n int) int {
 
 // missed reads to the end, and returns how many archived records the group did not get.
 func (g countingGroup) missed() int {
-	filler := trimming.Filler{Log: g.log, Stream: feed, Archive: g.arch, OnLost: func(l notice.Lost) { g.observe(l) }}
+	filler := trimming.Filler{CatchUp: g.log.CatchUp(), State: g.log.Epoch().State, Stream: feed, Archive: g.arch, OnLost: func(l notice.Lost) { g.observe(l) }}
 	for more := true; more; {
 		_, progress, err := filler.FillOnce(g.t.Context())
 		g.must(err)
@@ -342,7 +342,7 @@ func TestGroupCatchesUpWithAProducerThatKeepsTrimming(t *testing.T) {
 	g := w.newCountingGroup("g")
 	w.append(100)
 	w.cycleOnce(Config{}, nil)
-	filler := trimming.Filler{Log: w.log, Stream: feed, Archive: w.arch}
+	filler := trimming.Filler{CatchUp: w.log.CatchUp(), State: w.log.Epoch().State, Stream: feed, Archive: w.arch}
 	for range 5 {
 		w.produce(1, "50")
 		_, _, err := filler.FillOnce(t.Context())

@@ -85,11 +85,11 @@ func newFixture(t testing.TB, c *redislog.Client, cfg publisher.Config, arch arc
 // beginEpoch makes a new stream ready, as its first recovery would.
 func beginEpoch(t testing.TB, log *redislog.Log) {
 	t.Helper()
-	state, err := log.BeginEpoch(wait.Context(t), redislog.State{Phase: redislog.Missing}, redislog.Checking)
+	state, err := log.Epoch().Begin(wait.Context(t), redislog.State{Phase: redislog.Missing}, redislog.Checking)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := log.FinishRecovery(wait.Context(t), state, evtid.ID{}, redislog.Settings{}); err != nil {
+	if err := log.Epoch().FinishRecovery(wait.Context(t), state, evtid.ID{}, redislog.Settings{}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -192,7 +192,7 @@ func (o *output) String() string {
 // allDone reports whether the group has been given everything and has nothing
 // pending.
 func (w *world) allDone(last evtid.ID) bool {
-	groups, err := w.log.Groups(w.t.Context())
+	groups, err := w.log.Groups().List(w.t.Context())
 	return err == nil && len(groups) == 1 && groups[0].LastDelivered == last && groups[0].Pending == 0
 }
 

@@ -31,7 +31,7 @@ func (a *manualArchiving) option(c *Config, _ *ports) { c.Archiving = a }
 
 func (a *manualArchiving) AwaitRecovery(ctx context.Context) (redislog.State, error) {
 	for {
-		state, err := a.log.State(ctx)
+		state, err := a.log.Epoch().State(ctx)
 		if err != nil {
 			return state, err
 		}
@@ -53,10 +53,10 @@ func (a *manualArchiving) Request(context.Context) error {
 // recoverTo begins a new epoch, calls rollBack, and makes the stream ready with the given watermark.
 func (a *manualArchiving) recoverTo(watermark evtid.ID, rollBack func()) {
 	ctx := a.t.Context()
-	state, readErr := a.log.State(ctx)
-	state, beginErr := a.log.BeginEpoch(ctx, state, redislog.Checking)
+	state, readErr := a.log.Epoch().State(ctx)
+	state, beginErr := a.log.Epoch().Begin(ctx, state, redislog.Checking)
 	rollBack()
-	finishErr := a.log.FinishRecovery(ctx, state, watermark, redislog.Settings{Archive: "a", Commit: true})
+	finishErr := a.log.Epoch().FinishRecovery(ctx, state, watermark, redislog.Settings{Archive: "a", Commit: true})
 	if err := errors.Join(readErr, beginErr, finishErr); err != nil {
 		a.t.Error(err)
 	}
@@ -99,7 +99,7 @@ func TestClaimedRecordWaitsForTheWatermark(t *testing.T) {
 	w.start("a", j.handle, w.option)
 	wait.For(t, "the request to archive", func() bool { return w.requests.Load() > 0 && j.len() > 0 })
 	equalIDs(t, "handled", j.ids(), ids[:1])
-	state, err := w.log.State(t.Context())
+	state, err := w.log.Epoch().State(t.Context())
 	if err := errors.Join(err, w.log.PublishWatermark(t.Context(), state, ids[1])); err != nil {
 		t.Fatal(err)
 	}

@@ -32,11 +32,11 @@ func (r redisSnapshots) erasures(ctx context.Context) (string, error) {
 }
 
 func (r redisSnapshots) Snapshot(ctx context.Context, key string) ([]byte, error) {
-	return r.stream.Redis.Snapshot(ctx, key)
+	return r.stream.Redis.Snapshots().Get(ctx, key)
 }
 
 func (r redisSnapshots) SetSnapshot(ctx context.Context, key string, s entitylog.Snapshot) error {
-	return r.stream.Redis.SetSnapshot(ctx, key, s.Data, s.Erasures, s.TTL)
+	return r.stream.Redis.Snapshots().Set(ctx, key, s.Data, s.Erasures, s.TTL)
 }
 
 type diskSnapshots struct {

@@ -31,18 +31,13 @@ import (
 // consumer before the actor is degraded.
 const unattendedChecks = 10
 
-// Log is the stream in Redis. [redislog.Log] implements it, and documents the methods.
-type Log interface {
-	Unattended(ctx context.Context, g redislog.LaggingGroup, idle time.Duration) (bool, error)
-	trimming.CatchUpLog
-	Lease(name string) *redislog.StoredLease
-}
-
 // Server serves the lagging groups of one stream. Set the exported fields before the first use. It is
 // safe for concurrent use.
 type Server struct {
 	Stream  evtlog.StreamName
-	Log     Log
+	CatchUp *redislog.CatchUp
+	// Lease selects the process that serves the groups.
+	Lease   *redislog.StoredLease
 	Archive archive.Archive
 	// Recover waits until Redis agrees with the archive.
 	Recover func(context.Context) (redislog.State, error)
@@ -140,19 +135,19 @@ func (l *catchUpActor) fill(ctx context.Context) error {
 // checkConsumers reports the actor as degraded while a lagging group has no consumer that reads its
 // catch-up stream.
 func (l *catchUpActor) checkConsumers(ctx context.Context) error {
-	log, cfg := l.server.Log, l.server
+	cfg := l.server
 	if time.Since(l.lastCheck) < cfg.Interval {
 		return nil
 	}
 	l.lastCheck = time.Now()
-	groups, err := log.LaggingGroups(ctx)
+	groups, err := cfg.CatchUp.LaggingGroups(ctx)
 	if err != nil {
 		return err
 	}
 	var reasons []error
 	since := map[string]time.Time{}
 	for _, g := range groups {
-		unattended, err := log.Unattended(ctx, g, redislog.UnattendedAfter)
+		unattended, err := cfg.CatchUp.Unattended(ctx, g, redislog.UnattendedAfter)
 		if err != nil {
 			return err
 		}
@@ -173,9 +168,9 @@ func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 func (s *Server) Spec() supervise.Spec {
 	return supervise.Spec{Name: "catchup", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		s.wakeups.Component.Store(self.Component)
-		l := &catchUpActor{server: s, self: self, lease: lease.New(s.Log.Lease("late"), lease.Config{})}
+		l := &catchUpActor{server: s, self: self, lease: lease.New(s.Lease, lease.Config{})}
 		l.filler = trimming.Filler{
-			Log: s.Log, Stream: s.Stream, Archive: s.Archive, Recover: s.Recover,
+			CatchUp: s.CatchUp, Stream: s.Stream, Archive: s.Archive, State: s.Recover,
 			Budget: s.Memory, OnLost: func(lost notice.Lost) { s.Observer.Emit(lost) }, OnIdle: l.checkConsumers,
 		}
 		return l

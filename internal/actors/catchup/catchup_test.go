@@ -7,6 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/streamtest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -27,7 +28,7 @@ func TestLaggingGroupIsServedWithoutAnArchiver(t *testing.T) {
 
 	system := supervise.NewSystem(supervise.Config{})
 	defer system.Stop(context.Background())
-	server := Server{Stream: streamtest.Name, Log: s.Redis, Archive: s.Archive, Recover: s.Recovery.AwaitReadable, Interval: time.Second}
+	server := Server{Stream: streamtest.Name, CatchUp: s.Redis.CatchUp(), Lease: s.Redis.Lease(redislog.CatchUpLease), Archive: s.Archive, Recover: s.Recovery.AwaitReadable, Interval: time.Second}
 	if err := system.Start(t.Context(), server.Spec()); err != nil {
 		t.Fatal(err)
 	}

@@ -38,14 +38,14 @@ type Stream interface {
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 	// PublishedWatermark returns the ID of the newest archived record, as stored in Redis.
 	PublishedWatermark(ctx context.Context) (evtid.ID, error)
-	// EpochInfo returns the traces that recoveries and trims have left in Redis.
-	EpochInfo(ctx context.Context) (redislog.EpochInfo, error)
+	// Epoch gives access to the traces that recoveries and trims have left in Redis.
+	Epoch() *redislog.Epoch
 	// Trimmed returns the newest ID that evtlog may have trimmed.
 	Trimmed(ctx context.Context) (evtid.ID, error)
 	// Info returns the newest record, and the number of all records that were ever appended.
 	Info(ctx context.Context) (redislog.StreamInfo, error)
-	// Groups lists the consumer groups, and Group returns the handle of one group.
-	Groups(ctx context.Context) ([]redislog.GroupInfo, error)
+	// Groups and Group return the handles of all consumer groups and of one group.
+	Groups() *redislog.Groups
 	Group(name string) *redislog.Group
 	// Restarts returns a number that changes with each start and failover of the server.
 	Restarts() int64
@@ -162,7 +162,7 @@ func (d *Detector) Check(ctx context.Context) error {
 }
 
 func (d *Detector) check(ctx context.Context) error {
-	epoch, err := d.stream.EpochInfo(ctx)
+	epoch, err := d.stream.Epoch().Info(ctx)
 	if err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func (d *Detector) readCounters(ctx context.Context, before redislog.EpochInfo) 
 	if err != nil {
 		return streamState{}, err
 	}
-	after, err := d.stream.EpochInfo(ctx)
+	after, err := d.stream.Epoch().Info(ctx)
 	if err != nil {
 		return streamState{}, err
 	}
@@ -300,7 +300,7 @@ func (d *Detector) anyMissing(ctx context.Context, known []evtid.ID) (bool, erro
 		if err != nil {
 			return false, err
 		}
-		epoch, err := d.stream.EpochInfo(ctx)
+		epoch, err := d.stream.Epoch().Info(ctx)
 		if err != nil {
 			return true, err
 		}
@@ -490,7 +490,7 @@ func (d *Detector) readReleasedThrough(ctx context.Context, safeThrough evtid.ID
 	if !watermark.IsZero() {
 		return safeThrough, nil
 	}
-	groups, err := d.stream.Groups(ctx)
+	groups, err := d.stream.Groups().List(ctx)
 	for _, g := range groups {
 		if g.Pending == 0 || !g.HasCatchUp {
 			continue

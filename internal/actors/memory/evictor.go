@@ -151,13 +151,13 @@ func (e *Evictor) evictOlderHalf(ctx context.Context, s redislog.StreamMemory) e
 		return nil
 	}
 	e.Observer.Emit(notice.Trimmed{Stream: s.Stream, Through: result.Through, Removed: result.Removed})
-	return log.DropIndex(ctx) // nothing prunes the key index of a closed stream
+	return log.KeyIndex().Drop(ctx) // nothing prunes the key index of a closed stream
 }
 
 // dropLastIDs deletes the cache of last IDs of every open stream.
 func (e *Evictor) dropLastIDs(ctx context.Context) error {
 	for _, name := range e.Streams.Names() {
-		if err := e.Client.Log(name).DropLastIDs(ctx); err != nil {
+		if err := e.Client.Log(name).KeyIndex().DropLastIDs(ctx); err != nil {
 			return err
 		}
 	}
@@ -204,7 +204,7 @@ func (e *Evictor) IsConsuming(ctx context.Context, stream evtlog.StreamName, gro
 	if !e.Streams.HasConsumer(stream, group) {
 		return false, nil
 	}
-	paused, err := e.Client.Log(stream).PausedGroups(ctx)
+	paused, err := e.Client.Log(stream).Groups().Paused(ctx)
 	if err != nil {
 		return false, err
 	}

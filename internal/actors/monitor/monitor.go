@@ -137,13 +137,13 @@ func (m *Monitor) prune(ctx context.Context, summary redislog.Summary) error {
 	if !m.Prune {
 		return nil
 	}
-	if err := m.Log.EvictLastIDs(ctx); err != nil {
+	if err := m.Log.KeyIndex().EvictLastIDs(ctx); err != nil {
 		return err
 	}
 	if summary.First == m.prunedBefore {
 		return nil
 	}
-	if err := m.Log.PruneIndex(ctx); err != nil {
+	if err := m.Log.KeyIndex().Prune(ctx); err != nil {
 		return err
 	}
 	m.prunedBefore = summary.First

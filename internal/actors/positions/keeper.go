@@ -196,7 +196,7 @@ func (k *Keeper) trySync(ctx context.Context, in redislog.State, mode syncMode) 
 
 // requestRestore ends the epoch, so that recovery restores the groups, and returns errRetrySync.
 func (k *Keeper) requestRestore(ctx context.Context) error {
-	if err := k.cfg.Log.EndEpoch(ctx); err != nil {
+	if err := k.cfg.Log.Epoch().End(ctx); err != nil {
 		return err
 	}
 	return errRetrySync
@@ -218,7 +218,7 @@ func (k *Keeper) readBoth(ctx context.Context, in redislog.State) (redislog.Grou
 	if err := k.readNewest(ctx); err != nil {
 		return redislog.GroupPositions{}, err
 	}
-	return k.cfg.Log.Positions(ctx, in, slices.Collect(maps.Keys(k.newest.Groups)))
+	return k.cfg.Log.Positions().Read(ctx, in, slices.Collect(maps.Keys(k.newest.Groups)))
 }
 
 // readNewest updates k.newest if the archive's newest snapshot has changed.
@@ -288,7 +288,7 @@ func (k *Keeper) storeCurrent(ctx context.Context, in redislog.State, current re
 		return err
 	}
 	if requested {
-		_ = k.cfg.Log.ConfirmSnapshot(ctx, in.Epoch, k.newest.id) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
+		_ = k.cfg.Log.Positions().ConfirmSnapshot(ctx, in.Epoch, k.newest.id) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
 	}
 	return nil
 }
@@ -308,7 +308,7 @@ func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current r
 		return err
 	}
 	next.id = records[len(records)-1].ID
-	swapped, err := k.cfg.Log.SwapVersion(ctx, in, current.Version, next.id)
+	swapped, err := k.cfg.Log.Positions().SwapVersion(ctx, in, current.Version, next.id)
 	if err != nil {
 		return err
 	}
@@ -410,19 +410,19 @@ func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, r *recovery.Re
 func requestSnapshot(ctx context.Context, log *redislog.Log, in redislog.State) (confirmed bool, err error) {
 	var raised evtid.ID
 	for swapped := false; !swapped; {
-		current, err := log.PositionsVersion(ctx)
+		current, err := log.Positions().Version(ctx)
 		if err != nil {
 			return false, err
 		}
 		raised = current.Next()
-		swapped, err = log.SwapVersion(ctx, in, current, raised)
+		swapped, err = log.Positions().SwapVersion(ctx, in, current, raised)
 		if err != nil {
 			return false, err
 		}
 	}
 	_ = log.RequestArchiving(ctx) // wakes the Keeper of an idle stream; on failure, the wait may time out
 	for deadline := time.Now().Add(confirmationTimeout); time.Now().Before(deadline); {
-		stored, err := log.ConfirmedSnapshot(ctx, in.Epoch)
+		stored, err := log.Positions().ConfirmedSnapshot(ctx, in.Epoch)
 		if err != nil {
 			return false, err
 		}

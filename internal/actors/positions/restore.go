@@ -81,7 +81,7 @@ func (k *Keeper) restore(ctx context.Context, in redislog.State, r redislog.Rest
 		}
 	}
 	r.Records = records.byID
-	restored, err := k.cfg.Log.RestorePositions(ctx, in, r)
+	restored, err := k.cfg.Log.Positions().Restore(ctx, in, r)
 	if err != nil {
 		return err
 	}

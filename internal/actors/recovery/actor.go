@@ -49,7 +49,7 @@ func (r *Recoverer) Request() {
 func (r *Recoverer) cycle(self *supervise.Self) error {
 	ctx := self.Context()
 	requested := r.requested.Swap(false)
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return activity.ErrUnfinished // the stream's monitor reports that Redis is unavailable
 	}
@@ -58,7 +58,7 @@ func (r *Recoverer) cycle(self *supervise.Self) error {
 		return activity.WaitingError{Reason: err}
 	}
 	if r.cfg.Archive == nil {
-		if state.Exists && r.log.NeedsRecovery(state) {
+		if state.Exists && r.log.Epoch().NeedsRecovery(state) {
 			return activity.WaitingError{Reason: peerWait(self.Component.Node())}
 		}
 		return nil

@@ -12,7 +12,7 @@
 //
 // An epoch is a period in which Redis has lost none of a stream's data. Redis stores a random token
 // that identifies the current epoch of each archived stream. The epoch ends by itself when Redis
-// restarts, fails over, is flushed or loses the stream's key, so one check ([redislog.Log.State])
+// restarts, fails over, is flushed or loses the stream's key, so one check ([redislog.Epoch.State])
 // detects each of these losses. A stream is ready if its epoch is current and recovery has finished. All
 // components follow these rules:
 //

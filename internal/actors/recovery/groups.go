@@ -19,7 +19,7 @@ func (r *Recoverer) AwaitGroups(ctx context.Context) (redislog.State, error) {
 	if !r.IsArchived() {
 		return redislog.State{}, nil
 	}
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return state, err
 	}
@@ -66,7 +66,7 @@ func (r *Recoverer) CheckGroupsSince(ctx context.Context, before redislog.State)
 // Groups lists the stream's groups, after restoring them if Redis has lost data.
 func (r *Recoverer) Groups(ctx context.Context) (groups []redislog.GroupInfo, err error) {
 	err = r.WithGroups(ctx, func() (err error) {
-		groups, err = r.log.Groups(ctx)
+		groups, err = r.log.Groups().List(ctx)
 		return err
 	})
 	return groups, err

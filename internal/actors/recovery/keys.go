@@ -30,12 +30,12 @@ func (p *procedure) restoreKeys(ctx context.Context, span redislog.Span) error {
 	span = w.open(span)
 	floor := p.archived.floor
 	if evtid.Later(span.After, floor.Deleted).Less(floor.Dropped) {
-		if err := p.log.SetKeysMissing(ctx, p.state, floor.Dropped); err != nil {
+		if err := p.log.IdempotencyKeys().SetMissing(ctx, p.state, floor.Dropped); err != nil {
 			return err
 		}
 		span.After = floor.Dropped
 	}
-	return p.log.RestoreKeys(ctx, p.state, p.archivedRecords(ctx, span), w.remaining)
+	return p.log.IdempotencyKeys().Restore(ctx, p.state, p.archivedRecords(ctx, span), w.remaining)
 }
 
 func (p *procedure) currentWindows(ctx context.Context) (windows, error) {
@@ -46,7 +46,7 @@ func (p *procedure) currentWindows(ctx context.Context) (windows, error) {
 // AwaitKeys is like [Recoverer.Await], and also restores the idempotency keys that are in the bucket.
 func (r *Recoverer) AwaitKeys(ctx context.Context) error {
 	if r.cfg.Archive == nil {
-		_, err := r.awaitPeer(ctx, func(s redislog.State) bool { return r.log.NeedsRecovery(s) || !s.KeysMissing.IsZero() })
+		_, err := r.awaitPeer(ctx, func(s redislog.State) bool { return r.log.Epoch().NeedsRecovery(s) || !s.KeysMissing.IsZero() })
 		return err
 	}
 	state, err := r.Await(ctx)
@@ -80,7 +80,7 @@ func (p *procedure) restoreKeysFromBucket(ctx context.Context) (err error) {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	p.state, err = p.log.State(ctx)
+	p.state, err = p.log.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,8 +98,8 @@ func (p *procedure) restoreKeysFromBucket(ctx context.Context) (err error) {
 	}
 	// The watermark is the lower ID if an operator has replaced the archive with an older copy.
 	span := w.open(redislog.Span{To: evtid.Earlier(p.state.KeysMissing, p.archived.watermark)})
-	if err := p.log.RestoreKeys(ctx, p.state, p.archivedRecords(ctx, span), w.remaining); err != nil {
+	if err := p.log.IdempotencyKeys().Restore(ctx, p.state, p.archivedRecords(ctx, span), w.remaining); err != nil {
 		return err
 	}
-	return p.log.SetKeysMissing(ctx, p.state, evtid.ID{})
+	return p.log.IdempotencyKeys().SetMissing(ctx, p.state, evtid.ID{})
 }

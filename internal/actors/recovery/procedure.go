@@ -61,7 +61,7 @@ type procedure struct {
 }
 
 func (p *procedure) run(ctx context.Context) (err error) {
-	p.state, err = p.log.State(ctx)
+	p.state, err = p.log.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (p *procedure) run(ctx context.Context) (err error) {
 func (p *procedure) begin(ctx context.Context) (err error) {
 	found := p.state
 	if !found.Ready() || p.goal.changes(found.Settings) {
-		p.state, err = p.log.BeginEpoch(ctx, found, FirstPhase(found.Phase))
+		p.state, err = p.log.Epoch().Begin(ctx, found, FirstPhase(found.Phase))
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (p *procedure) perform(ctx context.Context, step Step) error {
 	case Diverge:
 		return p.diverge(ctx)
 	case Undo:
-		undone, err := p.log.Undo(ctx, p.state, p.archived.watermark)
+		undone, err := p.log.Epoch().Undo(ctx, p.state, p.archived.watermark)
 		p.reportUndone(undone)
 		return err
 	case RestoreKeys:
@@ -175,7 +175,7 @@ func (p *procedure) diverge(ctx context.Context) error {
 	// may be old. If the stream's Redis key did not exist when this process opened the stream, and the
 	// archive has nothing to restore, the removals are recent and must still be reported as losses.
 	isNew := p.archived.isBlank() && p.wasAbsent.Load()
-	next, skipped, err := p.log.Diverge(ctx, found, p.archived.watermark, isNew)
+	next, skipped, err := p.log.Epoch().Diverge(ctx, found, p.archived.watermark, isNew)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (p *procedure) finish(ctx context.Context) error {
 	if err := p.storeBacklog(ctx, p.state, p.settings.Window, p.firstWithKey); err != nil {
 		return err
 	}
-	if err := p.log.FinishRecovery(ctx, p.state, p.archived.watermark, p.settings); err != nil {
+	if err := p.log.Epoch().FinishRecovery(ctx, p.state, p.archived.watermark, p.settings); err != nil {
 		return err
 	}
 	p.reportResult()

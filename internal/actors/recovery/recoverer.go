@@ -144,7 +144,7 @@ func (r *Recoverer) AwaitReadable(ctx context.Context) (redislog.State, error) {
 // HasArchive reports whether a stream in the given state is known to be archived by any process.
 // Reads of other streams need no epoch.
 func (r *Recoverer) HasArchive(s redislog.State) bool {
-	return s.Ready() || r.log.NeedsRecovery(s) || r.cfg.Source != nil && r.cfg.Source.HasArchive(redislog.State{})
+	return s.Ready() || r.log.Epoch().NeedsRecovery(s) || r.cfg.Source != nil && r.cfg.Source.HasArchive(redislog.State{})
 }
 
 // Sync is like [Recoverer.AwaitReadable], and also makes the published watermark equal to the
@@ -194,7 +194,7 @@ func (r *Recoverer) ChangeSettings(ctx context.Context, s redislog.Settings) err
 	if err := r.Verify(ctx); err != nil {
 		return err
 	}
-	if err := r.log.EndEpoch(ctx); err != nil {
+	if err := r.log.Epoch().End(ctx); err != nil {
 		return err
 	}
 	_, err = r.await(ctx, g)
@@ -204,7 +204,7 @@ func (r *Recoverer) ChangeSettings(ctx context.Context, s redislog.Settings) err
 // StoredSettings returns the stream's settings, or the zero value if no writer has stored any. It
 // reads the archive only if the stream is not ready, and changes nothing.
 func (r *Recoverer) StoredSettings(ctx context.Context) (redislog.Settings, error) {
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return redislog.Settings{}, err
 	}
@@ -217,10 +217,10 @@ func (r *Recoverer) StoredSettings(ctx context.Context) (redislog.Settings, erro
 
 func (r *Recoverer) await(ctx context.Context, g goal) (redislog.State, error) {
 	if r.cfg.Archive == nil {
-		return r.awaitPeer(ctx, r.log.NeedsRecovery)
+		return r.awaitPeer(ctx, r.log.Epoch().NeedsRecovery)
 	}
 	for {
-		state, err := r.log.State(ctx)
+		state, err := r.log.Epoch().State(ctx)
 		if err != nil {
 			return state, err
 		}
@@ -262,7 +262,7 @@ func (r *Recoverer) awaitPeer(ctx context.Context, mustWait func(redislog.State)
 	}
 	const pollsPerRequest = 25
 	for polls := range int(peerTimeout / pollInterval) {
-		state, err := r.log.State(ctx)
+		state, err := r.log.Epoch().State(ctx)
 		if err != nil {
 			return state, err
 		}

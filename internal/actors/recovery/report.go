@@ -114,7 +114,7 @@ type Status struct {
 
 // Status examines the stream. It changes nothing, and does not wait for a recovery.
 func (r *Recoverer) Status(ctx context.Context) (s Status, _ error) {
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return s, err
 	}

@@ -73,7 +73,7 @@ func (r *Recoverer) CheckWatermark(ctx context.Context) error {
 	if checked := r.checkedWatermark.Load(); watermark.IsZero() || checked != nil && *checked == watermark {
 		return nil
 	}
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 // Verify returns the [*WrongArchiveError] or [*SettingsError] that a recovery would return, or an
 // error of Redis or the archive. It needs the archive, and changes nothing.
 func (r *Recoverer) Verify(ctx context.Context) error {
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}
@@ -24,7 +24,7 @@ func (r *Recoverer) Verify(ctx context.Context) error {
 // VerifyInRedis is the part of [Recoverer.Verify] that works while the archive is unavailable. It
 // compares the settings with their copy in Redis, if the stream is ready. Call it when opening the stream.
 func (r *Recoverer) VerifyInRedis(ctx context.Context) error {
-	state, err := r.log.State(ctx)
+	state, err := r.log.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}

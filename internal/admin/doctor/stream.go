@@ -21,7 +21,7 @@ import (
 func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 	info, infoErr := log.Info(ctx)
 	trimmed, trimErr := log.Trimmed(ctx)
-	groups, groupErr := log.Groups(ctx)
+	groups, groupErr := log.Groups().List(ctx)
 	if errors.Join(infoErr, trimErr, groupErr) != nil {
 		return nil // checkStream reports Redis errors
 	}

@@ -49,7 +49,7 @@ func (s *followedStream) signals() []redislog.Watched {
 	appended := redislog.Watched{Log: s.redis, After: s.lastEntry}
 	committed := redislog.Watched{Log: s.redis, After: s.lastCommit, Committed: true}
 	switch {
-	case s.redis.NeedsRecovery(s.state): // the durability is unknown
+	case s.redis.Epoch().NeedsRecovery(s.state): // the durability is unknown
 		return []redislog.Watched{appended, committed}
 	case s.state.Settings.Commit:
 		return []redislog.Watched{committed}
@@ -93,7 +93,7 @@ func (s *followedStream) restartAt(last evtid.ID, state redislog.State, restarts
 	s.state, s.epoch = state, logreader.EpochOf(state, restarts)
 	s.lastEntry, s.lastCommit = last.Entry(), state.Published.Entry()
 	switch {
-	case s.redis.NeedsRecovery(state):
+	case s.redis.Epoch().NeedsRecovery(state):
 		s.reset(evtid.ID{})
 	case state.Settings.Commit && state.Published.IsZero() && s.top.IsZero():
 		// Do not reset the buffer, because nothing has been archived or buffered yet, as in a new stream.
@@ -139,7 +139,7 @@ func (s *followedStream) upperBound(signal redislog.Watched) evtid.ID {
 
 // readPage adds the next page to the buffer, or resets the buffer if that page may not follow it.
 func (s *followedStream) readPage(ctx context.Context, signal redislog.Watched) (more bool, err error) {
-	if s.redis.NeedsRecovery(s.state) {
+	if s.redis.Epoch().NeedsRecovery(s.state) {
 		return false, s.skipToEnd(ctx)
 	}
 	token := s.copies.Token()
@@ -197,7 +197,7 @@ func (s *followedStream) nothingRemovedAboveTop(ctx context.Context, state redis
 	if err != nil {
 		return false, err
 	}
-	after, err := s.redis.State(ctx)
+	after, err := s.redis.Epoch().State(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -86,12 +86,12 @@ func TestLiveReaderBuffersOnlyRecordsCommittedInItsEpoch(t *testing.T) {
 	ctx := t.Context()
 	publish := func(n uint64, newEpoch bool) {
 		t.Helper()
-		state, err := s.redis.State(ctx)
+		state, err := s.redis.Epoch().State(ctx)
 		if err == nil && newEpoch {
-			state, err = s.redis.BeginEpoch(ctx, state, redislog.Diverged)
+			state, err = s.redis.Epoch().Begin(ctx, state, redislog.Diverged)
 		}
 		err = errors.Join(err,
-			s.redis.FinishRecovery(ctx, state, nthID(n), redislog.Settings{Archive: "a", Commit: true}),
+			s.redis.Epoch().FinishRecovery(ctx, state, nthID(n), redislog.Settings{Archive: "a", Commit: true}),
 			s.read(ctx, redislog.Watched{Committed: true, After: nthID(n).Entry()}))
 		if err != nil {
 			t.Fatal(err)

@@ -61,11 +61,11 @@ func (m *Meter) newBacklog(ctx context.Context) (b *backlog, err error) {
 // readState recovers the stream if necessary. If that fails, the lags are only lower bounds.
 func (b *backlog) readState(ctx context.Context) (err error) {
 	m := b.meter
-	b.state, err = m.Redis.State(ctx)
+	b.state, err = m.Redis.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}
-	if b.state.Exists && m.Redis.NeedsRecovery(b.state) {
+	if b.state.Exists && m.Redis.Epoch().NeedsRecovery(b.state) {
 		ctx, cancel := withHalfTheTime(ctx)
 		defer cancel()
 		b.state, b.notReady = m.Recovery.AwaitReadable(ctx)

@@ -92,18 +92,18 @@ func (m *Meter) pendingLags(ctx context.Context, last evtid.ID) (lags []Lag, err
 	if len(groups) == 0 {
 		return nil, nil
 	}
-	paused, err := m.Redis.PausedGroups(ctx)
+	paused, err := m.Redis.Groups().Paused(ctx)
 	if err == nil && slices.ContainsFunc(groups, func(g redislog.GroupInfo) bool { return last.Less(g.LastDelivered) }) {
 		last, err = m.Redis.Last(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
-	retried, err := m.Redis.RedriveCounts(ctx)
+	retried, err := m.Redis.Groups().RedriveCounts(ctx)
 	if err != nil {
 		return nil, err
 	}
-	delays, err := m.Redis.Delays(ctx)
+	delays, err := m.Redis.Groups().Delays(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -154,12 +154,12 @@ func (m *Meter) unattendedGroups(ctx context.Context, groups []redislog.GroupInf
 	if !slices.ContainsFunc(groups, func(g redislog.GroupInfo) bool { return g.Lagging }) {
 		return unattended, nil
 	}
-	lagging, err := m.Redis.LaggingGroups(ctx)
+	lagging, err := m.Redis.CatchUp().LaggingGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, g := range lagging {
-		unattended[g.Group], err = m.Redis.Unattended(ctx, g, redislog.UnattendedAfter)
+		unattended[g.Group], err = m.Redis.CatchUp().Unattended(ctx, g, redislog.UnattendedAfter)
 		if err != nil {
 			return nil, err
 		}

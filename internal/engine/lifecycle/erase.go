@@ -73,7 +73,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		return n, err
 	}
 	if !s.name().IsDead() {
-		if err := s.Redis.EraseSnapshots(ctx, keys); err != nil {
+		if err := s.Redis.Snapshots().Erase(ctx, keys); err != nil {
 			return n, err
 		}
 	}
@@ -97,7 +97,7 @@ func (s Stream) restorePending(ctx context.Context) error {
 		if !state.Ready() {
 			return nil
 		}
-		err = s.Redis.RestorePending(ctx, redislog.PendingRestore{
+		err = s.Redis.CatchUp().RestorePending(ctx, redislog.PendingRestore{
 			In: state, Fetch: tier.Fetcher(s.Archive, s.name()), OnLost: func(l notice.Lost) { s.Observer.Emit(l) },
 		})
 		if !redislog.IsOutdated(err) {
@@ -108,22 +108,22 @@ func (s Stream) restorePending(ctx context.Context) error {
 
 // eraseCopies removes the copies of matching records from the groups' catch-up streams.
 func (s Stream) eraseCopies(ctx context.Context, matches func(evtlog.Record) bool) error {
-	if err := s.Redis.RejectRunningFills(ctx); err != nil {
+	if err := s.Redis.GroupCopies().RejectRunningFills(ctx); err != nil {
 		return err
 	}
-	copies, err := s.Redis.MatchingCopies(ctx, matches)
+	copies, err := s.Redis.GroupCopies().Matching(ctx, matches)
 	if err != nil {
 		return err
 	}
 	for _, c := range copies {
-		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
+		if err := s.Redis.GroupCopies().Remove(ctx, c); err != nil {
 			return err
 		}
 		if err := s.awaitDeadLetters(ctx, c); err != nil {
 			return err
 		}
 	}
-	return s.Redis.EraseFailures(ctx) // last, because a pending record can get a new error text
+	return s.Redis.Groups().EraseFailures(ctx) // last, because a pending record can get a new error text
 }
 
 // awaitDeadLetters waits for dead letters that were already being appended when the copies were
@@ -131,7 +131,7 @@ func (s Stream) eraseCopies(ctx context.Context, matches func(evtlog.Record) boo
 func (s Stream) awaitDeadLetters(ctx context.Context, c redislog.Copies) error {
 	const poll = 10 * time.Millisecond
 	for {
-		writing, err := s.Redis.WritesDeadLetter(ctx, c)
+		writing, err := s.Redis.GroupCopies().WritesDeadLetter(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func (s Stream) eraseFromRedis(ctx context.Context, matches func(evtlog.Record) 
 			return nil, fmt.Errorf("record %s cannot be trimmed from Redis yet; run evtlog doctor, and erase again", left[0])
 		}
 	}
-	return unarchivable, s.Redis.DropIndex(ctx) // the index still contains the erased keys
+	return unarchivable, s.Redis.KeyIndex().Drop(ctx) // the index still contains the erased keys
 }
 
 // findInRedis returns the IDs of the matching records, oldest first, and the matching entries that

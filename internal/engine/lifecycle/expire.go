@@ -73,7 +73,7 @@ func (s Stream) expireRecords(ctx context.Context, cutoff evtid.ID) error {
 	if !f.Deleted.Less(through) {
 		return nil
 	}
-	if err := s.Redis.DropLastIDs(ctx); err != nil {
+	if err := s.Redis.KeyIndex().DropLastIDs(ctx); err != nil {
 		return err
 	}
 	if s.Snapshots != nil {
@@ -81,7 +81,7 @@ func (s Stream) expireRecords(ctx context.Context, cutoff evtid.ID) error {
 			return err
 		}
 	}
-	lagging, err := s.Redis.LaggingGroups(ctx)
+	lagging, err := s.Redis.CatchUp().LaggingGroups(ctx)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (s Stream) expireCopies(ctx context.Context, cutoff evtid.ID) error {
 	if f.Deleted.IsZero() {
 		return nil
 	}
-	dropped, err := s.Redis.DropUnreadCopies(ctx, f.Deleted)
+	dropped, err := s.Redis.GroupCopies().DropUnread(ctx, f.Deleted)
 	for _, g := range dropped {
 		if g.Read.IsZero() {
 			s.reportExpiredBeforeFirst(g.Group, evtid.ID{}, f.Deleted)
@@ -115,7 +115,7 @@ func (s Stream) expireCopies(ctx context.Context, cutoff evtid.ID) error {
 	if err != nil {
 		return err
 	}
-	copies, err := s.Redis.ExpiredCopies(ctx, f.Deleted, cutoff)
+	copies, err := s.Redis.GroupCopies().Expired(ctx, f.Deleted, cutoff)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (s Stream) expireCopies(ctx context.Context, cutoff evtid.ID) error {
 			Stream: s.name(), Group: c.Group, After: span.After, To: span.To, Uncertain: true,
 			Reason: fmt.Sprintf("%d of these records expired before the group finished them", len(c.Records)),
 		})
-		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
+		if err := s.Redis.GroupCopies().Remove(ctx, c); err != nil {
 			return err
 		}
 	}

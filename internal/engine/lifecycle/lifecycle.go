@@ -62,7 +62,7 @@ func (s Stream) syncedWatermark(ctx context.Context) (evtid.ID, error) {
 
 // checkUnarchived returns an error if any process is known to archive the stream.
 func (s Stream) checkUnarchived(ctx context.Context) error {
-	state, err := s.Redis.State(ctx)
+	state, err := s.Redis.Epoch().State(ctx)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func (s Stream) Reconcile(ctx context.Context) error {
 		return err
 	}
 	if forked { // recorded first, because advancing the archive hides the evidence
-		if err := s.Redis.ForgetEpoch(ctx); err != nil {
+		if err := s.Redis.Epoch().Forget(ctx); err != nil {
 			return err
 		}
 	}
@@ -25,18 +25,18 @@ func (s Stream) Reconcile(ctx context.Context) error {
 		return err
 	}
 	if forked {
-		if err := s.Redis.ForgetWatermark(ctx); err != nil {
+		if err := s.Redis.Epoch().ForgetWatermark(ctx); err != nil {
 			return err
 		}
 	}
-	return s.Redis.ForgetArchive(ctx)
+	return s.Redis.Epoch().ForgetArchive(ctx)
 }
 
 // hasForked reports whether Redis may lack records of this archive below the published watermark,
 // because the stream was continued with another archive. Recovery would not compare those records, so
 // it must restore the whole stream, as after a flush of Redis.
 func (s Stream) hasForked(ctx context.Context) (bool, error) {
-	state, err := s.Redis.State(ctx)
+	state, err := s.Redis.Epoch().State(ctx)
 	if err != nil {
 		return false, err
 	}

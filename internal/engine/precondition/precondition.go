@@ -104,7 +104,7 @@ func (l Log) Lost(ctx context.Context, id evtid.ID, epoch string) (bool, error) 
 		last, err := s.Redis.Last(ctx) // trimming does not lower the last ID
 		return last.Less(id), err
 	}
-	state, err := s.Redis.State(ctx)
+	state, err := s.Redis.Epoch().State(ctx)
 	if err != nil {
 		return false, err
 	}

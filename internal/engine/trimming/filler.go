@@ -29,25 +29,18 @@ const (
 	minIdleTime = 20 * time.Millisecond
 )
 
-// CatchUpLog is the part of *redislog.Log that a Filler uses.
-type CatchUpLog interface {
-	LaggingGroups(ctx context.Context) ([]redislog.LaggingGroup, error)
-	State(ctx context.Context) (redislog.State, error)
-	Fill(ctx context.Context, g redislog.LaggingGroup, records []evtlog.Record) (done bool, err error)
-	Return(ctx context.Context, g redislog.LaggingGroup, through evtid.ID) (done bool, err error)
-}
-
 // Filler serves the lagging groups of one stream. A group is lagging if records were trimmed from
 // Redis before the group read them. The Filler copies those records from the archive into the
 // group's catch-up stream, and finally returns the group to the main stream. A Filler is not safe
 // for concurrent use.
 type Filler struct {
-	Log    CatchUpLog
-	Stream evtlog.StreamName
+	CatchUp *redislog.CatchUp
+	Stream  evtlog.StreamName
 	// Archive is nil for a stream without an archive, whose groups lose the trimmed records.
 	Archive archive.Archive
-	// Recover, if not nil, waits for the stream's recovery, and fails if Archive is the wrong archive.
-	Recover func(context.Context) (redislog.State, error)
+	// State returns the stream's state. With an archive, it should first wait for the stream's recovery,
+	// and fail if Archive is the wrong archive.
+	State func(context.Context) (redislog.State, error)
 	// Budget, if not nil, limits the total memory of all catch-up streams.
 	Budget Budget
 	// OnLost is called for each range of records that a group can no longer receive.
@@ -75,7 +68,7 @@ func (f *Filler) IsStillIdle(ctx context.Context) bool {
 	if f.IdleTime() == 0 {
 		return false
 	}
-	groups, err := f.Log.LaggingGroups(ctx)
+	groups, err := f.CatchUp.LaggingGroups(ctx)
 	unchanged := err == nil && slices.EqualFunc(groups, f.idleGroups, sameExceptWait)
 	if !unchanged {
 		f.idleGroups = nil
@@ -133,7 +126,7 @@ func (f *Filler) Serve(ctx context.Context) error {
 // is true if a chunk was added or a group returned to the main stream. A failure for one group does
 // not affect the others, and the first error is returned.
 func (f *Filler) FillOnce(ctx context.Context) (anyLagging, progress bool, err error) {
-	groups, err := f.Log.LaggingGroups(ctx)
+	groups, err := f.CatchUp.LaggingGroups(ctx)
 	chunks := make(map[string]evtid.ID, len(groups))
 	for _, g := range groups {
 		chunkStart, known := f.lastChunk[g.Group]
@@ -197,9 +190,9 @@ func (f *Filler) advanceGroup(ctx context.Context, g redislog.LaggingGroup) (adv
 		return false, nil // the group must finish its catch-up stream before it returns
 	}
 	if len(records) > 0 {
-		advanced, err = f.Log.Fill(ctx, g, records)
+		advanced, err = f.CatchUp.Fill(ctx, g, records)
 	} else {
-		advanced, err = f.Log.Return(ctx, g, catchUpEnd)
+		advanced, err = f.CatchUp.Return(ctx, g, catchUpEnd)
 	}
 	if len(records) == 0 && archived.Less(catchUpEnd) {
 		lost = append(lost, notice.Lost{
@@ -219,11 +212,7 @@ func (f *Filler) advanceGroup(ctx context.Context, g redislog.LaggingGroup) (adv
 // Redis shows that their records are in another archive, or because a recovery has yet to publish the
 // watermark that would show this.
 func (f *Filler) readWatermark(ctx context.Context) (current bool, err error) {
-	readState := f.Recover
-	if readState == nil {
-		readState = f.Log.State
-	}
-	state, err := readState(ctx) // read first, because Redis trails the archive's watermark
+	state, err := f.State(ctx) // read first, because Redis trails the archive's watermark
 	if err != nil {
 		return false, err
 	}

@@ -83,7 +83,7 @@ func TestFillerStaysOneChunkAhead(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		lagging, err := log.LaggingGroups(t.Context())
+		lagging, err := log.CatchUp().LaggingGroups(t.Context())
 		if err != nil || len(lagging) != 1 {
 			t.Fatalf("%+v, %v", lagging, err)
 		}
@@ -99,7 +99,7 @@ func TestFillerStaysOneChunkAhead(t *testing.T) {
 			t.Errorf("%s: %d records were added, want %d", when, got, want)
 		}
 	}
-	first, second := &Filler{Log: log, Stream: feed, Archive: arch}, &Filler{Log: log, Stream: feed, Archive: arch}
+	first, second := &Filler{CatchUp: log.CatchUp(), State: log.Epoch().State, Stream: feed, Archive: arch}, &Filler{CatchUp: log.CatchUp(), State: log.Epoch().State, Stream: feed, Archive: arch}
 	expect("nothing is read", filled(first), 2)
 	read(chunkRecords - 1)
 	expect("the first chunk is being read", filled(first), 2)
@@ -126,7 +126,7 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 		}
 		t.Cleanup(func() { consumer.Close() })
 		var lost []notice.Lost
-		f := &Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { lost = append(lost, l) }}
+		f := &Filler{CatchUp: log.CatchUp(), State: log.Epoch().State, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { lost = append(lost, l) }}
 		read, deleted := 0, all[len(all)-1-left].ID
 		for lagging := true; lagging; {
 			lagging, _, err = f.FillOnce(t.Context())
@@ -147,7 +147,7 @@ func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
 	t.Parallel()
 	log, _ := newLaggingGroup(t, records(t, 3))
 	for name, arch := range map[string]archive.Archive{"an empty archive": archivetest.NewMemory(), "no archive": nil} {
-		f := Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
+		f := Filler{CatchUp: log.CatchUp(), State: log.Epoch().State, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
 		if lagging, progress, err := f.FillOnce(t.Context()); !lagging || progress || err != nil {
 			t.Errorf("%s: lagging %v, progress %v, %v; want that the group waits", name, lagging, progress, err)
 		}
@@ -158,7 +158,7 @@ func TestFillerRejectsTheWrongArchive(t *testing.T) {
 	t.Parallel()
 	log, arch := newLaggingGroup(t, records(t, 3))
 	wrong := &recovery.WrongArchiveError{Stream: feed, OtherLog: true}
-	f := Filler{Log: log, Stream: feed, Archive: arch, Recover: func(context.Context) (redislog.State, error) { return redislog.State{}, wrong }}
+	f := Filler{CatchUp: log.CatchUp(), Stream: feed, Archive: arch, State: func(context.Context) (redislog.State, error) { return redislog.State{}, wrong }}
 	if _, progress, err := f.FillOnce(t.Context()); progress || !errors.Is(err, wrong) {
 		t.Errorf("progress %v, %v", progress, err)
 	}
@@ -167,10 +167,10 @@ func TestFillerRejectsTheWrongArchive(t *testing.T) {
 func TestFillerWaitsForRecovery(t *testing.T) {
 	t.Parallel()
 	log, arch := newLaggingGroup(t, records(t, 3))
-	if err := log.EndEpoch(t.Context()); err != nil {
+	if err := log.Epoch().End(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f := Filler{Log: log, Stream: feed, Archive: arch}
+	f := Filler{CatchUp: log.CatchUp(), State: log.Epoch().State, Stream: feed, Archive: arch}
 	if lagging, progress, err := f.FillOnce(t.Context()); !lagging || progress || err != nil {
 		t.Errorf("lagging %v, progress %v, %v; want that the group waits", lagging, progress, err)
 	}

@@ -238,7 +238,7 @@ func (w *workload) lastID(key string) evtid.ID {
 func (w *workload) readByKey() {
 	window := evtlog.Window{After: pick(w.Rand, evtid.ID{}, w.recentID()), To: evtid.Max, Limit: w.count(), Reverse: w.oneIn(2)}
 	w.log.ReadPage(w.ctx, redislog.PageQuery{Key: w.key(), Window: window, SkipArchived: w.oneIn(4)})
-	w.log.PruneIndex(w.ctx)
+	w.log.KeyIndex().Prune(w.ctx)
 }
 
 func (w *workload) readStream() {
@@ -255,10 +255,10 @@ func (w *workload) readStream() {
 func (w *workload) useSnapshots() {
 	erasures, _ := w.log.Erasures(w.ctx)
 	if w.oneIn(2) {
-		w.log.EraseSnapshots(w.ctx, []string{w.key()})
+		w.log.Snapshots().Erase(w.ctx, []string{w.key()})
 	}
-	w.log.SetSnapshot(w.ctx, w.key(), "state", erasures, time.Hour)
-	w.log.Snapshot(w.ctx, w.key())
+	w.log.Snapshots().Set(w.ctx, w.key(), "state", erasures, time.Hour)
+	w.log.Snapshots().Get(w.ctx, w.key())
 }
 
 func (w *workload) archive() {
@@ -297,25 +297,25 @@ func (w *workload) acceptForeignTrim() {
 		w.client.ArchivedLog(w.log.Stream()).Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{}, w.count())
 	}
 	w.log.AcceptRemovals(w.ctx, w.state())
-	w.log.RequestRestore(w.ctx)
-	w.log.RestorePending(w.ctx, redislog.PendingRestore{
+	w.log.CatchUp().RequestRestore(w.ctx)
+	w.log.CatchUp().RestorePending(w.ctx, redislog.PendingRestore{
 		In: w.state(), Requests: 1, OnLost: func(notice.Lost) {},
 		Fetch: func(_ context.Context, id evtid.ID) (evtlog.Record, bool, error) {
 			return evtlog.Record{ID: id}, !w.oneIn(4), nil
 		},
 	})
-	w.log.EpochInfo(w.ctx)
+	w.log.Epoch().Info(w.ctx)
 }
 
 func (w *workload) erase() {
 	key := w.key()
-	w.log.RejectRunningFills(w.ctx)
-	w.log.DropUnreadCopies(w.ctx, w.recentID())
-	copies, _ := w.log.MatchingCopies(w.ctx, func(r evtlog.Record) bool { return r.Key() == key })
+	w.log.GroupCopies().RejectRunningFills(w.ctx)
+	w.log.GroupCopies().DropUnread(w.ctx, w.recentID())
+	copies, _ := w.log.GroupCopies().Matching(w.ctx, func(r evtlog.Record) bool { return r.Key() == key })
 	for _, c := range copies {
-		w.log.RemoveCopies(w.ctx, c)
+		w.log.GroupCopies().Remove(w.ctx, c)
 	}
-	w.log.EraseFailures(w.ctx)
+	w.log.Groups().EraseFailures(w.ctx)
 }
 
 func (w *workload) createGroup() {
@@ -349,9 +349,9 @@ func (w *workload) readGroup() {
 
 // catchUp fills the catch-up streams of lagging groups from the archive, which takes a transaction.
 func (w *workload) catchUp() {
-	lagging, _ := w.log.LaggingGroups(w.ctx)
+	lagging, _ := w.log.CatchUp().LaggingGroups(w.ctx)
 	if w.oneIn(6) {
-		w.log.RejectRunningFills(w.ctx)
+		w.log.GroupCopies().RejectRunningFills(w.ctx)
 	}
 	for _, g := range lagging {
 		missing := slices.DeleteFunc(slices.Clone(w.archived), func(r evtlog.Record) bool {
@@ -360,9 +360,9 @@ func (w *workload) catchUp() {
 		if len(missing) == 0 {
 			w.group = g.Group
 			w.consume() // a group returns only after it has read its catch-up stream
-			w.log.Return(w.ctx, g, g.Trimmed)
+			w.log.CatchUp().Return(w.ctx, g, g.Trimmed)
 		} else {
-			w.log.Fill(w.ctx, g, missing[:min(len(missing), pick(w.Rand, 5, 100, 100))])
+			w.log.CatchUp().Fill(w.ctx, g, missing[:min(len(missing), pick(w.Rand, 5, 100, 100))])
 		}
 	}
 }
@@ -439,13 +439,13 @@ func (w *workload) redrive() {
 }
 
 func (w *workload) state() redislog.State {
-	state, _ := w.log.State(w.ctx)
+	state, _ := w.log.Epoch().State(w.ctx)
 	return state
 }
 
 // recoverStream runs the steps of a recovery, which a restart sometimes interrupts.
 func (w *workload) recoverStream() {
-	state, err := w.log.BeginEpoch(w.ctx, w.state(), redislog.Checking)
+	state, err := w.log.Epoch().Begin(w.ctx, w.state(), redislog.Checking)
 	if err != nil {
 		return
 	}
@@ -453,26 +453,26 @@ func (w *workload) recoverStream() {
 		w.restartServer()
 	}
 	if w.oneIn(3) {
-		state, _, _ = w.log.Diverge(w.ctx, state, w.watermark, false)
-		w.log.Undo(w.ctx, state, w.watermark)
+		state, _, _ = w.log.Epoch().Diverge(w.ctx, state, w.watermark, false)
+		w.log.Epoch().Undo(w.ctx, state, w.watermark)
 		for _, r := range w.archived[max(len(w.archived)-5, 0):] {
 			only := func(yield func(evtlog.Record, error) bool) { yield(r, nil) }
-			w.log.RestoreKeys(w.ctx, state, only, func(evtid.ID) time.Duration { return time.Hour })
+			w.log.IdempotencyKeys().Restore(w.ctx, state, only, func(evtid.ID) time.Duration { return time.Hour })
 		}
 	}
-	w.log.SetKeysMissing(w.ctx, state, pick(w.Rand, w.watermark, evtid.ID{}, evtid.ID{}, evtid.ID{}))
-	w.log.FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})
+	w.log.IdempotencyKeys().SetMissing(w.ctx, state, pick(w.Rand, w.watermark, evtid.ID{}, evtid.ID{}, evtid.ID{}))
+	w.log.Epoch().FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})
 }
 
 func (w *workload) savePositions() {
-	current, _ := w.log.Positions(w.ctx, w.state(), []string{"g", "h"})
+	current, _ := w.log.Positions().Read(w.ctx, w.state(), []string{"g", "h"})
 	w.positions = current.Groups
-	w.log.SwapVersion(w.ctx, w.state(), pick(w.Rand, current.Version, current.Version, w.recentID()), w.recentID())
+	w.log.Positions().SwapVersion(w.ctx, w.state(), pick(w.Rand, current.Version, current.Version, w.recentID()), w.recentID())
 }
 
 func (w *workload) restorePositions() {
 	r := redislog.Restore{Next: w.recentID(), Records: map[evtid.ID]evtlog.Record{}}
-	r.Prev, _ = w.log.PositionsVersion(w.ctx)
+	r.Prev, _ = w.log.Positions().Version(w.ctx)
 	r.Erasures, _ = w.log.Erasures(w.ctx)
 	for _, record := range w.archived {
 		r.Records[record.ID] = record
@@ -485,7 +485,7 @@ func (w *workload) restorePositions() {
 	default:
 		r.Groups = w.positions
 	}
-	w.log.RestorePositions(w.ctx, w.state(), r)
+	w.log.Positions().Restore(w.ctx, w.state(), r)
 }
 
 func (w *workload) useLease() {

@@ -15,7 +15,7 @@ import (
 // them. It needs no archive, and so does not wait for recovery. The phase [Checking] is sufficient,
 // because a Redis that has lost its newest writes has also lost the watermarks that covered them.
 func (l *Log) ArchivedCopy(ctx context.Context, span Span) ([]evtlog.Record, error) {
-	before, err := l.State(ctx)
+	before, err := l.Epoch().State(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (l *Log) ArchivedCopy(ctx context.Context, span Span) ([]evtlog.Record, err
 	if err != nil {
 		return nil, err
 	}
-	after, err := l.State(ctx)
+	after, err := l.Epoch().State(ctx)
 	if err != nil {
 		return nil, err
 	}

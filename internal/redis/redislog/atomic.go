@@ -1,7 +1,6 @@
 package redislog
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"strconv"
@@ -225,7 +224,7 @@ func (w *Writer) endAtomic() {
 		head := encoded{bytes: appendLength(out, '*', 5+c.keys.words+c.args.words)}
 		head.add(name, script, strconv.Itoa(c.keys.words))
 		head.bytes = append(head.bytes, c.keys.bytes...)
-		head.add(w.log.epochRequirement(), strconv.FormatInt(millis(c.window), 10))
+		head.add(w.log.Epoch().requirement(), strconv.FormatInt(millis(c.window), 10))
 		return append(head.bytes, c.args.bytes...)
 	})
 	c.window = 0
@@ -317,18 +316,6 @@ func (w *Writer) receiveCall(n int) ([]string, error) {
 		return nil, w.conn.Fail(protocolError("the script failed, possibly after a write: " + rejection.Message))
 	}
 	return replies, err
-}
-
-// IsRetry reports whether Redis remembers the idempotency key of a.
-func (l *Log) IsRetry(ctx context.Context, a *AtomicRequest) (bool, error) {
-	key := IdempotencyKey(l.stream, wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, nil).Hash)
-	return query(ctx, l, "look up an idempotency key of", command{"EXISTS", key}, redis.Bool)
-}
-
-// RestartWindow starts the window of a's idempotency key again, unless that window has not started yet.
-func (l *Log) RestartWindow(ctx context.Context, a *AtomicRequest) error {
-	cmd := command{"PEXPIRE", IdempotencyKey(l.stream, a.Tag.Hash), millis(a.Window), "GT"}
-	return l.exec(ctx, "renew an idempotency key of", cmd, nil)
 }
 
 // Epoch returns the last epoch in which this connection found the stream ready, or "". An atomic

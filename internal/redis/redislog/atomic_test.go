@@ -112,7 +112,7 @@ func TestVerificationEndsWithItsEpoch(t *testing.T) {
 	w := writerOf(t, l)
 	a := &AtomicRequest{Precondition: evtlog.Precondition{IfLast: &evtid.ID{}}, Records: []evtlog.Record{{ID: at(1)}}}
 	old := wantOutcomes(t, w, a, Verification{}, Behind, Verify).Verification
-	if err := l.EndEpoch(t.Context()); err != nil {
+	if err := l.Epoch().End(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	wantOutcomes(t, w, a, old, Recovering)
@@ -135,7 +135,7 @@ func TestUndoRevertsRecordsAndIdempotencyKeys(t *testing.T) {
 	wantOutcomes(t, w, batch(1, at(3), at(4)), Verification{}, Written)
 	wantOutcomes(t, w, batch(2, at(5), at(6)), Verification{}, Written)
 	state.Published = at(2)
-	if undone, err := l.Undo(t.Context(), state, at(2)); err != nil || undone.Records != 4 {
+	if undone, err := l.Epoch().Undo(t.Context(), state, at(2)); err != nil || undone.Records != 4 {
 		t.Fatalf("undid %+v, %v", undone, err)
 	}
 	wantOutcomes(t, w, batch(0, at(7), at(8)), Verification{}, Duplicate)
@@ -147,7 +147,7 @@ func TestUndoRevertsRecordsAndIdempotencyKeys(t *testing.T) {
 func wantRemovalsCounted(t *testing.T, l *Log) {
 	t.Helper()
 	info, infoErr := l.Info(t.Context())
-	epoch, epochErr := l.EpochInfo(t.Context())
+	epoch, epochErr := l.Epoch().Info(t.Context())
 	if infoErr != nil || epochErr != nil || epoch.Removed != info.EntriesAdded-info.Length {
 		t.Errorf("%d removals are counted in %+v; %v, %v", epoch.Removed, info, infoErr, epochErr)
 	}
@@ -175,7 +175,7 @@ func TestUndoStartsTheWindowsOfTheIdempotencyKeysThatRemain(t *testing.T) {
 		t.Errorf("PTTL replies %s for the unarchived record, want no expiry", ttl)
 	}
 	state.Published = at(1)
-	if _, err := l.Undo(t.Context(), state, at(1)); err != nil {
+	if _, err := l.Epoch().Undo(t.Context(), state, at(1)); err != nil {
 		t.Fatal(err)
 	}
 	if ttl := srv.Do("PTTL", IdempotencyKey(l.stream, "archived")); ttl == ":-1" || ttl == ":-2" {

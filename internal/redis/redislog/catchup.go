@@ -19,9 +19,9 @@ import (
 //  1. The trim (trim.lua) moves the group's position in the live stream above every ID. It moves
 //     the group's pending entries to the catch-up stream, with their owner, idle time and delivery
 //     count.
-//  2. A process with access to the archive copies records into the catch-up stream ([Log.Fill]),
+//  2. A process with access to the archive copies records into the catch-up stream ([CatchUp.Fill]),
 //     slightly ahead of the group.
-//  3. Once the group has read all trimmed records, it returns to the live stream ([Log.Return]).
+//  3. Once the group has read all trimmed records, it returns to the live stream ([CatchUp.Return]).
 //
 // Members read both streams with one command, so they do not need the archive. These invariants
 // always hold:
@@ -31,6 +31,13 @@ import (
 //   - The group has read every record up to the catch-up stream's last ID, except for the entries
 //     that are still in that stream.
 //   - A group that is not lagging has read its whole catch-up stream.
+
+// CatchUp lists the lagging groups of one stream, and copies archived records into catch-up streams.
+// It is safe for concurrent use.
+type CatchUp struct{ log *Log }
+
+// CatchUp returns a handle for the catch-up streams of the stream's groups.
+func (l *Log) CatchUp() *CatchUp { return &CatchUp{l} }
 
 // LaggingGroup is a group whose next records have left the live stream.
 type LaggingGroup struct {
@@ -50,9 +57,9 @@ type LaggingGroup struct {
 
 // LaggingGroups lists the lagging groups. It omits a group whose catch-up stream was deleted, until
 // a member recreates that stream.
-func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err error) {
-	err = l.with(ctx, "list lagging groups of", func(s *session) error {
-		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
+func (c *CatchUp) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err error) {
+	err = c.log.with(ctx, "list lagging groups of", func(s *session) error {
+		reply, err := s.do(command{"XINFO", "GROUPS", c.log.stream.Key()})
 		if err != nil {
 			return err
 		}
@@ -60,7 +67,7 @@ func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err er
 		if err != nil {
 			return err
 		}
-		lagging, err = l.describeLagging(s, slices.DeleteFunc(groups, func(g GroupInfo) bool { return !g.Lagging }))
+		lagging, err = c.describeLagging(s, slices.DeleteFunc(groups, func(g GroupInfo) bool { return !g.Lagging }))
 		return err
 	})
 	if isNoKey(err) {
@@ -69,17 +76,17 @@ func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err er
 	if err != nil {
 		return lagging, err
 	}
-	return lagging, l.addWaits(ctx, lagging)
+	return lagging, c.addWaits(ctx, lagging)
 }
 
 // describeLagging reads the catch-up streams of groups, in one round trip.
-func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []LaggingGroup, err error) {
+func (c *CatchUp) describeLagging(s *session, groups []GroupInfo) (lagging []LaggingGroup, err error) {
 	if len(groups) == 0 {
 		return nil, nil
 	}
-	cmds := []command{{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, {"GET", ErasuresKey(l.stream)}, {"SMEMBERS", DelaysKey(l.stream)}, {"HGET", RemovedKey(l.stream), "fill_to"}}
+	cmds := []command{{"XREVRANGE", TrimMarkKey(c.log.stream), "+", "-", "COUNT", 1}, {"GET", ErasuresKey(c.log.stream)}, {"SMEMBERS", DelaysKey(c.log.stream)}, {"HGET", RemovedKey(c.log.stream), "fill_to"}}
 	for _, g := range groups {
-		cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}, command{"XINFO", "STREAM", l.stream.CatchUpStream(g.Name)})
+		cmds = append(cmds, command{"XINFO", "GROUPS", c.log.stream.CatchUpStream(g.Name)}, command{"XINFO", "STREAM", c.log.stream.CatchUpStream(g.Name)})
 	}
 	replies, err := s.pipeline(cmds...)
 	if err != nil {
@@ -115,13 +122,13 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 }
 
 // addWaits sets [LaggingGroup.Wait]. It costs fewer commands than [Group.NextDue].
-func (l *Log) addWaits(ctx context.Context, lagging []LaggingGroup) error {
+func (c *CatchUp) addWaits(ctx context.Context, lagging []LaggingGroup) error {
 	for i, g := range lagging {
 		if g.Delay == 0 || !g.Read.Less(g.Filled) {
 			continue
 		}
-		err := l.with(ctx, "read next record of "+g.Group, func(s *session) error {
-			replies, err := s.pipelineAll(command{"TIME"}, command{"XRANGE", l.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
+		err := c.log.with(ctx, "read next record of "+g.Group, func(s *session) error {
+			replies, err := s.pipelineAll(command{"TIME"}, command{"XRANGE", c.log.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
 			if err != nil {
 				return err
 			}
@@ -161,11 +168,11 @@ func (g *LaggingGroup) read(groups, stream any) error {
 // Unattended reports whether a lagging group is stuck because no member has read its catch-up
 // stream for the duration idle, although records are waiting and the group is not paused. This
 // happens when all members are other programs that read only the live stream.
-func (l *Log) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration) (bool, error) {
+func (c *CatchUp) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration) (bool, error) {
 	if !g.Read.Less(g.Filled) || g.Wait > 0 {
 		return false, nil
 	}
-	paused, err := l.PausedGroups(ctx)
+	paused, err := c.log.Groups().Paused(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -173,8 +180,8 @@ func (l *Log) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration
 		return false, nil
 	}
 	var members []MemberInfo
-	err = l.with(ctx, "XINFO CONSUMERS "+g.Group, func(s *session) error {
-		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.CatchUpStream(g.Group), g.Group})
+	err = c.log.with(ctx, "XINFO CONSUMERS "+g.Group, func(s *session) error {
+		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", c.log.stream.CatchUpStream(g.Group), g.Group})
 		if err != nil {
 			return err
 		}
@@ -187,10 +194,10 @@ func (l *Log) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration
 	return !slices.ContainsFunc(members, func(m MemberInfo) bool { return m.Idle < idle }), nil
 }
 
-// UnattendedAfter is the usual idle time for [Log.Unattended].
+// UnattendedAfter is the usual idle time for [CatchUp.Unattended].
 const UnattendedAfter = 30 * time.Second
 
-// UnattendedError describes a group for which [Log.Unattended] is true.
+// UnattendedError describes a group for which [CatchUp.Unattended] is true.
 type UnattendedError struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -208,14 +215,14 @@ const fillStep = 1000
 // Fill appends archived records to a lagging group's catch-up stream. They must directly follow
 // g.Filled. done is false if nothing was added, because another process filled the stream or
 // records were erased since g was read.
-func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
+func (c *CatchUp) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	// Prune outside of the transaction, because Redis rejects the whole transaction at its memory
 	// limit.
-	if err := l.Group(g.Group).PruneCatchUp(ctx); err != nil {
+	if err := c.log.Group(g.Group).PruneCatchUp(ctx); err != nil {
 		return false, err
 	}
 	for part := range slices.Chunk(records, fillStep) {
-		added, err := l.fill(ctx, g, part)
+		added, err := c.fill(ctx, g, part)
 		if err != nil {
 			return done, err
 		}
@@ -232,10 +239,10 @@ func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 // cannot abort halfway, so it starts with a script that checks the group. If the check fails, the
 // script renames the catch-up stream, which makes each XADD NOMKSTREAM a no-op, and the last
 // command renames it back.
-func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
-	catchUp, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
-	err = l.with(ctx, "fill catch-up stream of "+g.Group, func(s *session) error {
-		s.send(command{"MULTI"}, eval(fillScript, append(l.memberKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
+func (c *CatchUp) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
+	catchUp, aside := c.log.stream.CatchUpStream(g.Group), c.log.stream.CatchUpStream("")
+	err = c.log.with(ctx, "fill catch-up stream of "+g.Group, func(s *session) error {
+		s.send(command{"MULTI"}, eval(fillScript, append(memberKeys(c.log.stream, g.Group), aside, ErasuresKey(c.log.stream)), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
 			s.sendCopy(catchUp, rec)
 		}
@@ -263,7 +270,7 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 // Return moves a group that has read its whole catch-up stream back to the live stream. The caller
 // asserts that the archive contains no further record up to through. done is false if the group is
 // not ready, or another process has changed it.
-func (l *Log) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
-	cmd := eval(returnScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
-	return query(ctx, l, "end catch-up of "+g.Group, cmd, redis.Bool)
+func (c *CatchUp) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
+	cmd := eval(returnScript, groupKeys(c.log.stream, g.Group), g.Group, g.newest, positionOf(through))
+	return query(ctx, c.log, "end catch-up of "+g.Group, cmd, redis.Bool)
 }

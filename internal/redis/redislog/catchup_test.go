@@ -27,7 +27,7 @@ func trim(t *testing.T, l *Log, through int) TrimResult {
 // onlyLaggingGroup returns the one group that is lagging.
 func onlyLaggingGroup(t *testing.T, l *Log) LaggingGroup {
 	t.Helper()
-	catchUp, err := l.LaggingGroups(t.Context())
+	catchUp, err := l.CatchUp().LaggingGroups(t.Context())
 	if err != nil || len(catchUp) != 1 {
 		t.Fatalf("lagging groups: %+v, %v", catchUp, err)
 	}
@@ -59,7 +59,7 @@ func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 	if catchUp != (LaggingGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
 		t.Fatalf("%+v", catchUp)
 	}
-	if done, err := l.Fill(t.Context(), catchUp, old[2:]); err != nil || !done {
+	if done, err := l.CatchUp().Fill(t.Context(), catchUp, old[2:]); err != nil || !done {
 		t.Fatalf("fill: %v, %v", done, err)
 	}
 	entries, err := quick.ReadNew(10, 0)
@@ -67,7 +67,7 @@ func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 		t.Fatalf("%v, %v", entries, err)
 	}
 	wantIDs(t, idsOf(entries), 3, 4, 5, 6)
-	if done, err := l.Return(t.Context(), onlyLaggingGroup(t, l), at(6)); err != nil || !done {
+	if done, err := l.CatchUp().Return(t.Context(), onlyLaggingGroup(t, l), at(6)); err != nil || !done {
 		t.Fatalf("return: %v, %v", done, err)
 	}
 	entries, err = quick.ReadNew(10, 0)
@@ -98,7 +98,7 @@ func TestReturnWakesMembers(t *testing.T) {
 		got <- entries
 	}()
 	wait.For(t, "it waits", func() bool { return strings.Contains(srv.Do("INFO", "clients"), "blocked_clients:1") })
-	if done, err := l.Return(t.Context(), onlyLaggingGroup(t, l), at(2)); err != nil || !done {
+	if done, err := l.CatchUp().Return(t.Context(), onlyLaggingGroup(t, l), at(2)); err != nil || !done {
 		t.Fatal(done, err)
 	}
 	select {
@@ -208,7 +208,7 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	}
 
 	srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "0")
-	if _, _, err := l.Diverge(t.Context(), readyState(t, l), at(2600), false); err != nil {
+	if _, _, err := l.Epoch().Diverge(t.Context(), readyState(t, l), at(2600), false); err != nil {
 		t.Fatal(err)
 	}
 	readyState(t, l)
@@ -269,7 +269,7 @@ func TestStaleFillChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, catchUp LaggingGroup){
 		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, catchUp LaggingGroup) {
-			if done, err := l.Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
+			if done, err := l.CatchUp().Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
 				t.Fatal(done, err)
 			}
 		},
@@ -296,7 +296,7 @@ func TestStaleFillChangesNothing(t *testing.T) {
 				return fmt.Sprint(srv.Do("DBSIZE"), srv.Do("XRANGE", l.stream.CatchUpStream("g"), "-", "+"), srv.Do("XINFO", "GROUPS", l.stream.Key()))
 			}
 			want := content()
-			if done, err := l.Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {
+			if done, err := l.CatchUp().Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {
 				t.Errorf("done %v, %v", done, err)
 			}
 			if got := content(); got != want {
@@ -326,7 +326,7 @@ func TestFillHandlesForeignIDsAndWideRecords(t *testing.T) {
 		t.Fatalf("%+v", catchUp)
 	}
 	records := []evtlog.Record{{ID: at(4)}, {ID: at(5), Fields: make([]evtlog.Field, 3900)}, {ID: at(6), Fields: make([]evtlog.Field, 5000)}}
-	if done, err := l.Fill(t.Context(), catchUp, records); err != nil || !done {
+	if done, err := l.CatchUp().Fill(t.Context(), catchUp, records); err != nil || !done {
 		t.Fatal(done, err)
 	}
 	entries, err := m.ReadNew(10, 0)
@@ -369,7 +369,7 @@ func TestFillKeepsUnbrandedRecordsUnchanged(t *testing.T) {
 		{ID: at(2), Fields: []evtlog.Field{evtlog.F("id", "theirs"), evtlog.F("n", "2")}, Unbranded: true},
 		{ID: at(3), Fields: []evtlog.Field{evtlog.F("n", "3")}},
 	}
-	if done, err := l.Fill(t.Context(), onlyLaggingGroup(t, l), records); err != nil || !done {
+	if done, err := l.CatchUp().Fill(t.Context(), onlyLaggingGroup(t, l), records); err != nil || !done {
 		t.Fatal(done, err)
 	}
 	entries, err := m.ReadNew(10, 0)

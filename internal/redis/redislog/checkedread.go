@@ -28,7 +28,7 @@ func (l *Log) ReadPage(ctx context.Context, q PageQuery) ([]evtlog.Record, State
 		return nil, State{}, badArgument("ReadPage", "Limit", "must be positive")
 	}
 	if q.Key != "" {
-		return l.keyPage(ctx, q)
+		return l.KeyIndex().readPage(ctx, q)
 	}
 	check := trailingCheck{log: l}
 	r := rangeQuery{command: "XRANGE", from: lowerBound(q.After), to: q.To.Entry(), n: q.Limit, then: []followUp{{check.command(), check.receive}}}
@@ -83,10 +83,10 @@ type trailingCheck struct {
 
 func (c *trailingCheck) command() command {
 	if c.log.watchesRemovals() {
-		return append(c.log.stateCommand(), true) // with State.Deleted
+		return append(c.log.Epoch().stateCommand(), true) // with State.Deleted
 	}
 	if c.log.archived {
-		return c.log.stateCommand()
+		return c.log.Epoch().stateCommand()
 	}
 	return command{"EXISTS", EpochKey(c.log.stream), c.log.stream.Archived()}
 }
@@ -102,7 +102,7 @@ func (c *trailingCheck) receive(reply any, err error) error {
 
 func (c *trailingCheck) result(ctx context.Context) (State, error) {
 	if c.foundArchive {
-		return c.log.State(ctx)
+		return c.log.Epoch().State(ctx)
 	}
 	return c.state, nil
 }

@@ -404,7 +404,7 @@ func TestVersionIsCheckedAfterAFailover(t *testing.T) {
 	for _, addr := range []string{old, good} {
 		target.Store(addr)
 		_ = c.with(t.Context(), "", "test", func(s *session) error { return s.Fail(io.EOF) })
-		_, err := c.Log(feed(t)).PausedGroups(t.Context())
+		_, err := c.Log(feed(t)).Groups().Paused(t.Context())
 		var unsupported *VersionError
 		if addr == old && !errors.As(err, &unsupported) || addr == good && err != nil {
 			t.Errorf("old server %t: %v", addr == old, err)
@@ -611,7 +611,7 @@ func TestRedirectedOperationReturnsNoDuplicates(t *testing.T) {
 	}))
 	port.Store(strings.TrimPrefix(addr, "127.0.0.1:"))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
-	if catchUp, err := l.LaggingGroups(t.Context()); err != nil || len(catchUp) != 1 || !rejected.Load() {
+	if catchUp, err := l.CatchUp().LaggingGroups(t.Context()); err != nil || len(catchUp) != 1 || !rejected.Load() {
 		t.Fatalf("%+v, %v", catchUp, err)
 	}
 }

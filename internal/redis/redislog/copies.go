@@ -19,6 +19,13 @@ import (
 // in its catch-up stream, and retried dead letters in its redrive queue. This file finds and removes
 // those copies for erasure and expiry, without any help from the group's consumers.
 
+// GroupCopies finds and removes the copies of records that the groups of one stream keep.
+// It is safe for concurrent use.
+type GroupCopies struct{ log *Log }
+
+// GroupCopies returns a handle for the groups' copies of the stream's records.
+func (l *Log) GroupCopies() *GroupCopies { return &GroupCopies{l} }
+
 // Match identifies an entry that a search has found.
 type Match struct {
 	// Entry is the Redis entry ID. ID is zero if no record ID can represent it.
@@ -64,7 +71,7 @@ func compareMatches(a, b Match) int {
 	return cmp.Or(cmp.Compare(aMillis, bMillis), cmp.Compare(aSeq, bSeq))
 }
 
-// Copies are copies of records that belong to one group. Pass them to [Log.RemoveCopies].
+// Copies are copies of records that belong to one group. Pass them to [GroupCopies.Remove].
 type Copies struct {
 	Group string
 	// Records are sorted, oldest first.
@@ -79,35 +86,35 @@ func (c Copies) Span() Span {
 	return Span{After: roundedDown(first.ID, first.Entry).Prev(), To: roundedDown(last.ID, last.Entry)}
 }
 
-// MatchingCopies returns all copies of the matching records that groups have not finished, and
-// deletes the finished ones. Call [Log.RejectRunningFills] first, so that no new copy can appear.
-func (l *Log) MatchingCopies(ctx context.Context, matches func(evtlog.Record) bool) ([]Copies, error) {
-	addr, err := l.client.locate(ctx, l.stream.Key())
+// Matching returns all copies of the matching records that groups have not finished, and
+// deletes the finished ones. Call [GroupCopies.RejectRunningFills] first, so that no new copy can appear.
+func (gc *GroupCopies) Matching(ctx context.Context, matches func(evtlog.Record) bool) ([]Copies, error) {
+	addr, err := gc.log.client.locate(ctx, gc.log.stream.Key())
 	if err != nil {
 		return nil, err
 	}
 	// The list of groups would miss a catch-up stream that XGROUP DESTROY has left behind.
-	keys, err := l.client.scan(ctx, addr, escapeGlob(l.stream.CatchUpStream(""))+"*", "TYPE", "stream")
+	keys, err := gc.log.client.scan(ctx, addr, escapeGlob(gc.log.stream.CatchUpStream(""))+"*", "TYPE", "stream")
 	if err != nil {
 		return nil, err
 	}
 	var groups []string
 	for _, key := range keys {
-		groups = append(groups, strings.TrimPrefix(key, l.stream.CatchUpStream("")))
+		groups = append(groups, strings.TrimPrefix(key, gc.log.stream.CatchUpStream("")))
 	}
-	inStreams, err := l.catchUpCopies(ctx, groups, "+", matches)
+	inStreams, err := gc.inCatchUp(ctx, groups, "+", matches)
 	if err != nil {
 		return nil, err
 	}
-	retried, err := l.retriedCopies(ctx, func(r Redrive) bool { return matches(r.Record) })
+	retried, err := gc.inRedrives(ctx, func(r Redrive) bool { return matches(r.Record) })
 	return append(inStreams, retried...), err
 }
 
-// ExpiredCopies returns the groups' copies of records with IDs up to records, and the retried dead
+// Expired returns the groups' copies of records with IDs up to records, and the retried dead
 // letters with IDs up to deadLetters. There are two limits because a dead letter expires by its own
 // age, not by the age of its record.
-func (l *Log) ExpiredCopies(ctx context.Context, records, deadLetters evtid.ID) ([]Copies, error) {
-	infos, err := l.Groups(ctx)
+func (gc *GroupCopies) Expired(ctx context.Context, records, deadLetters evtid.ID) ([]Copies, error) {
+	infos, err := gc.log.Groups().List(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -117,24 +124,24 @@ func (l *Log) ExpiredCopies(ctx context.Context, records, deadLetters evtid.ID) 
 			groups = append(groups, g.Name)
 		}
 	}
-	inStreams, err := l.catchUpCopies(ctx, groups, positionOf(records), func(evtlog.Record) bool { return true })
+	inStreams, err := gc.inCatchUp(ctx, groups, positionOf(records), func(evtlog.Record) bool { return true })
 	if err != nil {
 		return nil, err
 	}
-	retried, err := l.retriedCopies(ctx, func(r Redrive) bool {
+	retried, err := gc.inRedrives(ctx, func(r Redrive) bool {
 		letter, err := evtid.Parse(strings.TrimPrefix(r.Item, r.Record.ID.String()))
 		return err == nil && !deadLetters.Less(letter)
 	})
 	return append(inStreams, retried...), err
 }
 
-// catchUpCopies searches the catch-up streams of groups up to an entry ID.
-func (l *Log) catchUpCopies(ctx context.Context, groups []string, through string, matches func(evtlog.Record) bool) (copies []Copies, err error) {
+// inCatchUp searches the catch-up streams of groups up to an entry ID.
+func (gc *GroupCopies) inCatchUp(ctx context.Context, groups []string, through string, matches func(evtlog.Record) bool) (copies []Copies, err error) {
 	for _, group := range groups {
-		if err := l.exec(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil); err != nil {
+		if err := gc.log.exec(ctx, "prune "+group, eval(pruneScript, memberKeys(gc.log.stream, group), group), nil); err != nil {
 			return nil, err
 		}
-		found, err := l.find(ctx, rangeQuery{key: l.stream.CatchUpStream(group), from: through}, matches)
+		found, err := gc.log.find(ctx, rangeQuery{key: gc.log.stream.CatchUpStream(group), from: through}, matches)
 		if err != nil {
 			return nil, err
 		}
@@ -145,20 +152,20 @@ func (l *Log) catchUpCopies(ctx context.Context, groups []string, through string
 	return copies, nil
 }
 
-// retriedCopies searches the redrive queues of all groups.
-func (l *Log) retriedCopies(ctx context.Context, matches func(Redrive) bool) (copies []Copies, err error) {
-	groups, err := l.RedriveCounts(ctx)
+// inRedrives searches the redrive queues of all groups.
+func (gc *GroupCopies) inRedrives(ctx context.Context, matches func(Redrive) bool) (copies []Copies, err error) {
+	groups, err := gc.log.Groups().RedriveCounts(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for group := range groups {
-		items, err := l.Group(group).redriveItems(ctx, -1)
+		items, err := gc.log.Group(group).redriveItems(ctx, -1)
 		if err != nil {
 			return nil, err
 		}
 		found := Copies{Group: group}
 		for part := range slices.Chunk(items, redrivesPerPage) {
-			page, err := l.Group(group).loadRedrives(ctx, part)
+			page, err := gc.log.Group(group).loadRedrives(ctx, part)
 			if err != nil {
 				return nil, err
 			}
@@ -176,35 +183,35 @@ func (l *Log) retriedCopies(ctx context.Context, matches func(Redrive) bool) (co
 	return copies, nil
 }
 
-// RemoveCopies deletes copies and their failure notes, and signals the group's consumers to discard
+// Remove deletes copies and their failure notes, and signals the group's consumers to discard
 // what they have fetched of them. The records must have left the archive. It is safe to retry.
-func (l *Log) RemoveCopies(ctx context.Context, c Copies) error {
+func (gc *GroupCopies) Remove(ctx context.Context, c Copies) error {
 	for _, item := range c.items {
-		if err := l.Group(c.Group).RemoveRedrive(ctx, item); err != nil {
+		if err := gc.log.Group(c.Group).RemoveRedrive(ctx, item); err != nil {
 			return err
 		}
 	}
 	// Deleting a single unread entry could leave the group waiting for that entry forever.
-	if _, err := l.Group(c.Group).dropUnread(ctx, c.Span().To); err != nil {
+	if _, err := gc.log.Group(c.Group).dropUnread(ctx, c.Span().To); err != nil {
 		return err
 	}
 	for part := range slices.Chunk(c.Records, notesPerCall) {
-		cmd := l.Group(c.Group).failuresCommand("remove", rand.Text())
+		cmd := gc.log.Group(c.Group).failuresCommand("remove", rand.Text())
 		for _, r := range part {
 			cmd = append(cmd, r.ID.String(), r.Entry)
 		}
-		if err := l.exec(ctx, "remove copies of "+c.Group, cmd, nil); err != nil {
+		if err := gc.log.exec(ctx, "remove copies of "+c.Group, cmd, nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// DropUnreadCopies removes all unread records from each catch-up stream that has one at or below
+// DropUnread removes all unread records from each catch-up stream that has one at or below
 // through, and returns those groups. Call it after the archive has dropped the records: the streams are
 // then refilled from the archive, which reports the gap.
-func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped []LaggingGroup, err error) {
-	groups, err := l.LaggingGroups(ctx)
+func (gc *GroupCopies) DropUnread(ctx context.Context, through evtid.ID) (dropped []LaggingGroup, err error) {
+	groups, err := gc.log.CatchUp().LaggingGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -212,11 +219,11 @@ func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped [
 	if len(groups) == 0 {
 		return nil, nil
 	}
-	if err := l.RejectRunningFills(ctx); err != nil {
+	if err := gc.RejectRunningFills(ctx); err != nil {
 		return nil, err
 	}
 	for _, g := range groups {
-		changed, err := l.Group(g.Group).dropUnread(ctx, through)
+		changed, err := gc.log.Group(g.Group).dropUnread(ctx, through)
 		if err != nil {
 			return dropped, err
 		}
@@ -228,14 +235,14 @@ func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped [
 }
 
 func (g *Group) dropUnread(ctx context.Context, through evtid.ID) (changed bool, err error) {
-	cmd := eval(dropUnreadScript, append(g.log.memberKeys(g.name), g.log.stream.CatchUpStream("")), g.name, positionOf(through))
+	cmd := eval(dropUnreadScript, append(memberKeys(g.log.stream, g.name), g.log.stream.CatchUpStream("")), g.name, positionOf(through))
 	return query(ctx, g.log, "drop the unread copies of "+g.name, cmd, redis.Bool)
 }
 
-// RejectRunningFills makes [Log.Fill] and [Log.RestorePositions] reject the records that were read from
+// RejectRunningFills makes [CatchUp.Fill] and [Positions.Restore] reject the records that were read from
 // the archive until now. Call it after records have left the archive. It works at Redis's memory limit.
-func (l *Log) RejectRunningFills(ctx context.Context) error {
-	return l.exec(ctx, "count an erasure of", eval(countErasureScript, []string{l.stream.Key(), ErasuresKey(l.stream)}), nil)
+func (gc *GroupCopies) RejectRunningFills(ctx context.Context) error {
+	return gc.log.exec(ctx, "count an erasure of", eval(countErasureScript, []string{gc.log.stream.Key(), ErasuresKey(gc.log.stream)}), nil)
 }
 
 // A consumer writes a dead letter from its memory, so it could bring back a record that was erased
@@ -273,10 +280,21 @@ func (g *Group) WriteDeadLetter(ctx context.Context, r evtlog.Record, write func
 }
 
 // WritesDeadLetter reports whether [Group.WriteDeadLetter] is in progress for one of the records, in any process.
-func (l *Log) WritesDeadLetter(ctx context.Context, c Copies) (bool, error) {
+func (gc *GroupCopies) WritesDeadLetter(ctx context.Context, c Copies) (bool, error) {
 	cmd := command{"EXISTS"}
 	for _, r := range c.Records {
-		cmd = append(cmd, LeaseKey(l.stream, deadLetterLease(c.Group, r.ID)))
+		cmd = append(cmd, LeaseKey(gc.log.stream, deadLetterLease(c.Group, r.ID)))
 	}
-	return query(ctx, l, "check the dead letters of "+c.Group, cmd, redis.Bool)
+	return query(ctx, gc.log, "check the dead letters of "+c.Group, cmd, redis.Bool)
+}
+
+// Erasures returns the stream's erasure counter as an opaque string. Pass it to
+// [Positions.Restore] or [Snapshots.Set], which refuse to write if an erasure has happened in
+// the meantime.
+func (l *Log) Erasures(ctx context.Context) (count string, err error) {
+	err = l.exec(ctx, "count of erasures", command{"GET", ErasuresKey(l.stream)}, func(reply any) error {
+		count, _ = redis.String(reply, nil)
+		return nil
+	})
+	return count, err
 }

@@ -40,8 +40,8 @@ func delaysOf(elements []string) map[string]time.Duration {
 }
 
 // Delays returns the stored delay of each group that has one. It is zero for a group whose delay was ended.
-func (l *Log) Delays(ctx context.Context) (map[string]time.Duration, error) {
-	elements, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", DelaysKey(l.stream)}, redis.Strings)
+func (gs *Groups) Delays(ctx context.Context) (map[string]time.Duration, error) {
+	elements, err := query(ctx, gs.log, "SMEMBERS", command{"SMEMBERS", DelaysKey(gs.log.stream)}, redis.Strings)
 	return delaysOf(elements), err
 }
 
@@ -75,7 +75,7 @@ func (n NextDue) AwaitsFill() bool { return n.Lagging() && !n.Exists }
 // [evtlog.ErrNoGroup].
 func (g *Group) NextDue(ctx context.Context, delay time.Duration) (next NextDue, err error) {
 	err = g.log.with(ctx, "next due record of "+g.name, func(s *session) error {
-		s.send(eval(dueScript, g.log.memberKeys(g.name), g.name, "", millis(delay), 0))
+		s.send(eval(dueScript, memberKeys(g.log.stream, g.name), g.name, "", millis(delay), 0))
 		if err := s.Flush(); err != nil {
 			return err
 		}

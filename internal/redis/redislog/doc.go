@@ -1,7 +1,10 @@
 // Package redislog contains every command and Lua script that evtlog sends to Redis. [Open] returns
 // a [Client], from which the other handles are derived:
 //
-//   - [Log] reads, trims and inspects one stream, and [Group] manages one of its consumer groups.
+//   - [Log] reads, trims and inspects one stream. It hands out a handle for each kind of state that
+//     evtlog keeps beside the records: [Epoch], [KeyIndex], [IdempotencyKeys], [Snapshots] and [StoredLease].
+//   - [Group] manages one consumer group. [Groups], [Positions], [CatchUp] and [GroupCopies] work on all
+//     groups of a stream.
 //   - [Writer] pipelines the appends to a stream on a dedicated connection.
 //   - [GroupReader] reads and acknowledges for one member of a group, also on a dedicated
 //     connection.
@@ -10,6 +13,8 @@
 // A change to several keys is a single script or transaction that first checks its assumptions, so
 // a process may crash or stall at any point. All keys of a stream share a hash tag, so this also
 // works on Redis Cluster.
+//
+// Each file in the folder scripts is one Lua script, and scripts/lib contains the functions that they share.
 //
 // An error reply is a [*ServerError]. After a [*ConnError], the last commands may or may not have
 // run. [Classify] tells the caller how to react. A command that is new to this package must also be

@@ -29,6 +29,13 @@ var (
 	publishWatermarkScript = script("publish_watermark")
 )
 
+// Epoch checks, begins and ends the epochs of one stream, and rolls the stream back during a recovery.
+// It is safe for concurrent use.
+type Epoch struct{ log *Log }
+
+// Epoch returns a handle for the stream's epoch.
+func (l *Log) Epoch() *Epoch { return &Epoch{l} }
+
 // Phase says what is known about a stream's data in Redis.
 type Phase string
 
@@ -94,19 +101,19 @@ func (c *Client) ArchivedLog(stream keyspace.StreamName) *Log {
 func (l *Log) IsArchived() bool { return l.archived }
 
 // NeedsRecovery reports whether the stream has an archive and is not ready.
-func (l *Log) NeedsRecovery(s State) bool {
-	return !s.Ready() && (l.archived || s.Settings.Archive != "")
+func (e *Epoch) NeedsRecovery(s State) bool {
+	return !s.Ready() && (e.log.archived || s.Settings.Archive != "")
 }
 
 // State runs the epoch check. It changes nothing.
-func (l *Log) State(ctx context.Context) (State, error) {
-	return query(ctx, l, "check the epoch of", l.stateCommand(), stateOf)
+func (e *Epoch) State(ctx context.Context) (State, error) {
+	return query(ctx, e.log, "check the epoch of", e.stateCommand(), stateOf)
 }
 
-func (l *Log) stateCommand() command { return eval(stateScript, l.stateKeys()) }
+func (e *Epoch) stateCommand() command { return eval(stateScript, e.stateKeys()) }
 
-func (l *Log) stateKeys() []string {
-	return []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream), EpochKey(l.stream)}
+func (e *Epoch) stateKeys() []string {
+	return []string{e.log.stream.Key(), e.log.stream.Archived(), TrimMarkKey(e.log.stream), EpochKey(e.log.stream)}
 }
 
 // stateOf decodes the reply of state.lua.
@@ -146,7 +153,7 @@ func stateOf(reply any, err error) (State, error) {
 // evalReady returns a command that fails with [evtlog.ErrRecovering] if the stream needs recovery. It adds
 // the last key and the last argument, which the script must pass to check_epoch.
 func (l *Log) evalReady(script *redis.Script, keys []string, args ...any) command {
-	return l.evalChecked(l.epochRequirement(), script, keys, args)
+	return l.evalChecked(l.Epoch().requirement(), script, keys, args)
 }
 
 // evalIn is like evalReady, but the command fails only if in.Epoch has ended.
@@ -159,28 +166,28 @@ func (l *Log) evalChecked(requirement string, script *redis.Script, keys []strin
 	return append(eval(script, keys, args...), requirement)
 }
 
-// epochRequirement returns the argument of lib/check_epoch.lua that corresponds to [Log.NeedsRecovery].
-func (l *Log) epochRequirement() string {
-	if l.archived {
+// requirement returns the argument of lib/check_epoch.lua that corresponds to [Epoch.NeedsRecovery].
+func (e *Epoch) requirement() string {
+	if e.log.archived {
 		return string(Ready)
 	}
 	return ""
 }
 
-// BeginEpoch begins a new epoch in the given phase, and creates the stream's key if necessary. It
+// Begin begins a new epoch in the given phase, and creates the stream's key if necessary. It
 // returns [evtlog.ErrRecovering] if the epoch or the phase is no longer that of from.
-func (l *Log) BeginEpoch(ctx context.Context, from State, phase Phase) (State, error) {
-	keys := []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream), LastIDsKey(l.stream), EpochKey(l.stream)}
+func (e *Epoch) Begin(ctx context.Context, from State, phase Phase) (State, error) {
+	keys := []string{e.log.stream.Key(), e.log.stream.Archived(), TrimMarkKey(e.log.stream), LastIDsKey(e.log.stream), EpochKey(e.log.stream)}
 	cmd := eval(beginEpochScript, keys, from.Epoch, string(from.Phase), rand.Text(), string(phase))
-	return query(ctx, l, "begin an epoch of", cmd, stateOf)
+	return query(ctx, e.log, "begin an epoch of", cmd, stateOf)
 }
 
-// EndEpoch makes the stream wait for recovery, as a restart of Redis would.
-func (l *Log) EndEpoch(ctx context.Context) error {
-	return l.exec(ctx, "end the epoch of", l.endEpochCommand(), nil)
+// End makes the stream wait for recovery, as a restart of Redis would.
+func (e *Epoch) End(ctx context.Context) error {
+	return e.log.exec(ctx, "end the epoch of", e.endCommand(), nil)
 }
 
-func (l *Log) endEpochCommand() command { return command{"HDEL", EpochKey(l.stream), "server"} }
+func (e *Epoch) endCommand() command { return command{"HDEL", EpochKey(e.log.stream), "server"} }
 
 // endEpochAfterRestart replaces the comparison of replication IDs on a server that hides its ID. It
 // must run before any other command on a connection. The first call ends the epoch too, because the
@@ -190,7 +197,7 @@ func (l *Log) endEpochAfterRestart(s *session) error {
 	if !l.archived || !l.client.conns.HidesReplicationID() || restarts == l.restartsSeen.Load() {
 		return nil
 	}
-	if _, err := s.do(l.endEpochCommand()); err != nil {
+	if _, err := s.do(l.Epoch().endCommand()); err != nil {
 		return err
 	}
 	l.restartsSeen.Store(restarts)
@@ -198,38 +205,59 @@ func (l *Log) endEpochAfterRestart(s *session) error {
 }
 
 // ForgetArchive ends the epoch, and lets the next recovery accept an archive with any identity.
-func (l *Log) ForgetArchive(ctx context.Context) error {
-	return l.exec(ctx, "end the epoch of", append(l.endEpochCommand(), "archive"), nil)
+func (e *Epoch) ForgetArchive(ctx context.Context) error {
+	return e.log.exec(ctx, "end the epoch of", append(e.endCommand(), "archive"), nil)
 }
 
-// ForgetEpoch puts the stream into the phase [Missing], so that the next recovery rolls it back.
-func (l *Log) ForgetEpoch(ctx context.Context) error {
-	return l.exec(ctx, "end the epoch of", command{"HDEL", EpochKey(l.stream), "epoch"}, nil)
+// Forget puts the stream into the phase [Missing], so that the next recovery rolls it back.
+func (e *Epoch) Forget(ctx context.Context) error {
+	return e.log.exec(ctx, "end the epoch of", command{"HDEL", EpochKey(e.log.stream), "epoch"}, nil)
 }
 
 // ForgetWatermark deletes the published watermark, so that the next recovery covers the whole archive.
-func (l *Log) ForgetWatermark(ctx context.Context) error {
-	return l.exec(ctx, "delete the watermark of", command{"DEL", l.stream.Archived()}, nil)
-}
-
-// PublishWatermark raises the published watermark to w. Call it after archiving a batch, and pass the
-// ready state in which the batch was read. It returns [evtlog.ErrRecovering] if the epoch or the
-// published watermark has changed since that state.
-func (l *Log) PublishWatermark(ctx context.Context, in State, w evtid.ID) error {
-	return l.publish(ctx, in, w)
+func (e *Epoch) ForgetWatermark(ctx context.Context) error {
+	return e.log.exec(ctx, "delete the watermark of", command{"DEL", e.log.stream.Archived()}, nil)
 }
 
 // FinishRecovery is like [Log.PublishWatermark], and also stores the settings and makes the stream
 // ready.
-func (l *Log) FinishRecovery(ctx context.Context, in State, w evtid.ID, s Settings) error {
-	return l.publish(ctx, in, w, "archive", s.Archive, "commit", s.Commit, "window", int64(s.Window))
+func (e *Epoch) FinishRecovery(ctx context.Context, in State, w evtid.ID, s Settings) error {
+	return e.log.publish(ctx, in, w, "archive", s.Archive, "commit", s.Commit, "window", int64(s.Window))
 }
 
-func (l *Log) publish(ctx context.Context, in State, w evtid.ID, fields ...any) error {
-	if w.Less(in.Published) {
-		return badArgument("PublishWatermark", "w", "must not be below the published watermark")
+// EpochInfo contains fields of the epoch hash, and the count of removals. Unlike a [State], it does not
+// prove that the epoch is current, so it is suitable only for reports.
+type EpochInfo struct {
+	// Epoch and RolledBack are described at [State].
+	Epoch      string
+	RolledBack evtid.ID
+	// Commit is that of [Settings], if HasSettings is true.
+	HasSettings, Commit bool
+	// Removed counts the entries that evtlog has removed. accepted counts the removals of other Redis
+	// clients that evtlog has dealt with.
+	Removed, accepted int64
+}
+
+// Info uses no script, so it needs no write permission.
+func (e *Epoch) Info(ctx context.Context) (info EpochInfo, err error) {
+	var rolledBack, identity string
+	err = e.log.with(ctx, "read the epoch of", func(s *session) error {
+		replies, err := s.pipelineAll(
+			command{"HMGET", EpochKey(e.log.stream), "epoch", "rolled_back", "archive", "commit"},
+			command{"HMGET", RemovedKey(e.log.stream), "own", "others"},
+		)
+		if err != nil {
+			return err
+		}
+		if err := scan(replies[1], &info.Removed, &info.accepted); err != nil {
+			return err
+		}
+		return scan(replies[0], &info.Epoch, &rolledBack, &identity, &info.Commit)
+	})
+	if err != nil {
+		return info, err
 	}
-	keys := []string{l.stream.Key(), l.stream.Archived(), CommittedKey(l.stream), UndoKey(l.stream)}
-	args := append([]any{textOf(in.Published), textOf(w), positionOf(in.Published), positionOf(w)}, fields...)
-	return l.exec(ctx, "publish the watermark of", l.evalIn(in, publishWatermarkScript, keys, args...), nil)
+	info.HasSettings = identity != ""
+	info.RolledBack, err = idAtOrBelow(cmp.Or(rolledBack, "0-0"))
+	return info, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/keyspace"
 )
 
 // A failure note stores the last error of a record that is waiting for a retry, so that any process
@@ -50,13 +51,13 @@ type FailureChange struct {
 	Backoff  time.Duration
 }
 
-func (l *Log) failuresKey(group string) string { return l.stream.Prefix() + "failures:" + group }
+func failuresKey(s keyspace.StreamName, group string) string { return s.Prefix() + "failures:" + group }
 
-func (l *Log) failureSignalsKey() string { return l.stream.Prefix() + "failing" }
+func failureSignalsKey(s keyspace.StreamName) string { return s.Prefix() + "failing" }
 
 func (g *Group) failuresCommand(args ...any) command {
-	redrive := g.log.redriveKeys(g.name)
-	keys := append(g.log.memberKeys(g.name), g.log.failuresKey(g.name), g.log.failureSignalsKey(), redrive.queue, redrive.bodies)
+	redrive := redriveKeys(g.log.stream, g.name)
+	keys := append(memberKeys(g.log.stream, g.name), failuresKey(g.log.stream, g.name), failureSignalsKey(g.log.stream), redrive.queue, redrive.bodies)
 	return append(eval(failuresScript, keys, g.name), args...)
 }
 
@@ -86,7 +87,7 @@ func (g *Group) Failures(ctx context.Context, ids []evtid.ID) ([]Failure, error)
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	cmd := command{"HMGET", g.log.failuresKey(g.name)}
+	cmd := command{"HMGET", failuresKey(g.log.stream, g.name)}
 	for _, id := range ids {
 		cmd = append(cmd, id.String())
 	}
@@ -116,8 +117,8 @@ func (g *Group) PruneFailures(ctx context.Context) error {
 
 // EraseFailures replaces the error texts of all groups during an erasure. It cannot select by key,
 // because one record's error can quote another record, as after a failed batch.
-func (l *Log) EraseFailures(ctx context.Context) error {
-	signals, err := l.failureSignals(ctx)
+func (gs *Groups) EraseFailures(ctx context.Context) error {
+	signals, err := gs.failureSignals(ctx)
 	if err != nil {
 		return err
 	}
@@ -126,20 +127,20 @@ func (l *Log) EraseFailures(ctx context.Context) error {
 		if !ok {
 			continue
 		}
-		if err := l.Group(group).pruneFailures(ctx, erasedText); err != nil {
+		if err := gs.log.Group(group).pruneFailures(ctx, erasedText); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *Log) failureSignals(ctx context.Context) ([]string, error) {
-	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.failureSignalsKey()}, redis.Strings)
+func (gs *Groups) failureSignals(ctx context.Context) ([]string, error) {
+	return query(ctx, gs.log, "SMEMBERS", command{"SMEMBERS", failureSignalsKey(gs.log.stream)}, redis.Strings)
 }
 
 // pruneFailures also replaces the remaining texts, unless replacement is "".
 func (g *Group) pruneFailures(ctx context.Context, replacement string) error {
-	fields, err := query(ctx, g.log, "list failures of "+g.name, command{"HKEYS", g.log.failuresKey(g.name)}, redis.Strings)
+	fields, err := query(ctx, g.log, "list failures of "+g.name, command{"HKEYS", failuresKey(g.log.stream, g.name)}, redis.Strings)
 	if err != nil {
 		return err
 	}
@@ -165,18 +166,18 @@ func (g *Group) pruneFailures(ctx context.Context, replacement string) error {
 
 // deleteFailures removes the notes and signals of the group that is deleted.
 func (g *Group) deleteFailures(ctx context.Context) error {
-	signals, err := g.log.failureSignals(ctx)
+	signals, err := g.log.Groups().failureSignals(ctx)
 	if err != nil {
 		return err
 	}
-	if err := g.log.exec(ctx, "delete failures of "+g.name, command{"DEL", g.log.failuresKey(g.name)}, nil); err != nil {
+	if err := g.log.exec(ctx, "delete failures of "+g.name, command{"DEL", failuresKey(g.log.stream, g.name)}, nil); err != nil {
 		return err
 	}
 	own := slices.DeleteFunc(signals, func(signal string) bool { return !strings.HasPrefix(signal, g.name+":") })
 	if len(own) == 0 {
 		return nil
 	}
-	return g.log.exec(ctx, "SREM", command(redis.Args{"SREM", g.log.failureSignalsKey()}.AddFlat(own)), nil)
+	return g.log.exec(ctx, "SREM", command(redis.Args{"SREM", failureSignalsKey(g.log.stream)}.AddFlat(own)), nil)
 }
 
 // RequestRetry asks the record's member to retry it without waiting for the backoff. ok is false if
@@ -187,7 +188,7 @@ func (g *Group) RequestRetry(ctx context.Context, id evtid.ID) (ok bool, err err
 
 // TakeRetryRequest removes the request for a record. ok is false if it was gone.
 func (g *Group) TakeRetryRequest(ctx context.Context, id evtid.ID) (ok bool, err error) {
-	return query(ctx, g.log, "SREM", command{"SREM", g.log.failureSignalsKey(), g.name + retryInfix + id.String()}, redis.Bool)
+	return query(ctx, g.log, "SREM", command{"SREM", failureSignalsKey(g.log.stream), g.name + retryInfix + id.String()}, redis.Bool)
 }
 
 // ReleasePending acknowledges a record that an operator has turned into the given dead letter,
@@ -211,7 +212,7 @@ type PendingSignals struct {
 	HasNotes bool
 	// Retry lists the records for which [Group.RequestRetry] was called.
 	Retry []evtid.ID
-	// Released is a token that changes whenever [Group.ReleasePending] or [Log.RemoveCopies] takes
+	// Released is a token that changes whenever [Group.ReleasePending] or [GroupCopies.Remove] takes
 	// records away from the members.
 	Released string
 }

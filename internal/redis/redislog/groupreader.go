@@ -188,8 +188,8 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 	return g.entries, nil
 }
 
-// State is like [Log.State], on the connection that has read the entries. No read may be outstanding.
-func (g *GroupReader) State() (State, error) { return stateOf(g.conn.do(g.log.stateCommand())) }
+// State is like [Epoch.State], on the connection that has read the entries. No read may be outstanding.
+func (g *GroupReader) State() (State, error) { return stateOf(g.conn.do(g.log.Epoch().stateCommand())) }
 
 // AwaitPublished is like [GroupReader.State], but first waits up to block for the published watermark
 // to reach id.
@@ -197,7 +197,7 @@ func (g *GroupReader) AwaitPublished(id evtid.ID, block time.Duration) (State, e
 	g.conn.Block = block
 	defer func() { g.conn.Block = 0 }()
 	wait := command{"XREAD", "BLOCK", millis(block), "STREAMS", CommittedKey(g.log.stream), positionOf(id.Prev())}
-	replies, err := g.conn.pipelineAll(wait, g.log.stateCommand())
+	replies, err := g.conn.pipelineAll(wait, g.log.Epoch().stateCommand())
 	return stateOf(replies[1], err)
 }
 

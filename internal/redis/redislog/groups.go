@@ -18,6 +18,13 @@ import (
 // the group receives nothing from that stream.
 const laggingPosition = "9223372036854775807-0"
 
+// Groups contains the operations on all consumer groups of one stream. [Group] manages a single group.
+// It is safe for concurrent use.
+type Groups struct{ log *Log }
+
+// Groups returns a handle for all groups of the stream.
+func (l *Log) Groups() *Groups { return &Groups{l} }
+
 // Group is a handle for one consumer group of a stream. It is safe for concurrent use.
 type Group struct {
 	log  *Log
@@ -44,10 +51,10 @@ type GroupInfo struct {
 	HasCatchUp bool
 }
 
-// Groups lists the groups of the stream, none if the stream does not exist.
-func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
-	err = l.with(ctx, "XINFO GROUPS", func(s *session) error {
-		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
+// List lists the groups of the stream, none if the stream does not exist.
+func (gs *Groups) List(ctx context.Context) (groups []GroupInfo, err error) {
+	err = gs.log.with(ctx, "XINFO GROUPS", func(s *session) error {
+		reply, err := s.do(command{"XINFO", "GROUPS", gs.log.stream.Key()})
 		if err != nil {
 			return err
 		}
@@ -60,9 +67,9 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 		}
 		cmds := make([]command, len(groups))
 		for i, g := range groups {
-			cmds[i] = command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}
+			cmds[i] = command{"XINFO", "GROUPS", gs.log.stream.CatchUpStream(g.Name)}
 		}
-		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1})...)
+		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", TrimMarkKey(gs.log.stream), "+", "-", "COUNT", 1})...)
 		if err != nil {
 			return err
 		}
@@ -98,7 +105,7 @@ func (g *Group) infoIn(ctx context.Context, key string) (GroupInfo, error) {
 	if err != nil && !isNoKey(err) {
 		return GroupInfo{}, err
 	}
-	return g.log.findGroup(groups, g.name)
+	return g.log.Groups().find(groups, g.name)
 }
 
 // join adds the group's state in its catch-up stream. If a stream without an archive was deleted,
@@ -140,24 +147,24 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 
 // Info describes the group. It returns [evtlog.ErrNoGroup] if the group does not exist.
 func (g *Group) Info(ctx context.Context) (GroupInfo, error) {
-	groups, err := g.log.Groups(ctx)
+	groups, err := g.log.Groups().List(ctx)
 	if err != nil {
 		return GroupInfo{}, err
 	}
-	return g.log.findGroup(groups, g.name)
+	return g.log.Groups().find(groups, g.name)
 }
 
-func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
+func (gs *Groups) find(groups []GroupInfo, group string) (GroupInfo, error) {
 	for _, g := range groups {
 		if g.Name == group {
 			return g, nil
 		}
 	}
-	return GroupInfo{}, l.noGroup(group)
+	return GroupInfo{}, gs.notFound(group)
 }
 
-func (l *Log) noGroup(group string) error {
-	return redisconn.Rejection(l.op("find group "+group), l.client.Addr(), "NOGROUP no such consumer group "+group)
+func (gs *Groups) notFound(group string) error {
+	return redisconn.Rejection(gs.log.op("find group "+group), gs.log.client.Addr(), "NOGROUP no such consumer group "+group)
 }
 
 // StartAt is the position at which a new group starts. Create it with [Oldest], [Newest] or
@@ -193,7 +200,7 @@ func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error
 	if at == (StartAt{}) {
 		return false, badArgument("Create", "start", "must be Oldest, Newest or AfterID")
 	}
-	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, at.position, "create", at.delivered)
+	cmd := g.log.evalReady(placeScript, placeKeys(g.log.stream, g.name), g.name, at.position, "create", at.delivered)
 	return query(ctx, g.log, "create group "+g.name, cmd, redis.Bool)
 }
 
@@ -229,14 +236,14 @@ func (g *Group) Check(ctx context.Context, last evtid.ID) (state GroupState, err
 	if err != nil {
 		return state, err
 	}
-	cmd := g.log.evalReady(checkScript, append(g.log.groupKeys(g.name), GroupStartKey(g.log.stream, g.name)), g.name, positionOf(last))
+	cmd := g.log.evalReady(checkScript, append(groupKeys(g.log.stream, g.name), GroupStartKey(g.log.stream, g.name)), g.name, positionOf(last))
 	err = g.log.exec(ctx, "check group "+g.name, cmd, func(reply any) error {
 		ids, err := stringsOf(reply)
 		if err != nil {
 			return err
 		}
 		if len(ids) < 5 {
-			return g.log.noGroup(g.name)
+			return g.log.Groups().notFound(g.name)
 		}
 		state, err = groupState(ids[1:])
 		state.Epoch, state.Archived = ids[0], archived
@@ -271,7 +278,7 @@ func groupState(ids []string) (g GroupState, err error) {
 // AckIn acknowledges a record, and reports whether it was pending. If in.Epoch has ended, AckIn
 // changes nothing and returns [evtlog.ErrRecovering].
 func (g *Group) AckIn(ctx context.Context, in State, id evtid.ID) (pending bool, err error) {
-	cmd := g.log.evalIn(in, ackScript, g.log.memberKeys(g.name), g.name, id.Entry())
+	cmd := g.log.evalIn(in, ackScript, memberKeys(g.log.stream, g.name), g.name, id.Entry())
 	return query(ctx, g.log, "acknowledge in group "+g.name, cmd, redis.Bool)
 }
 
@@ -375,7 +382,7 @@ func (g *Group) RemoveMember(ctx context.Context, member, successor string, minI
 	if successor == member {
 		return 0, badArgument("RemoveMember", "successor", "must differ from the consumer that is being removed")
 	}
-	cmd := eval(removeMemberScript, g.log.memberKeys(g.name), g.name, member, successor, millis(minIdle))
+	cmd := eval(removeMemberScript, memberKeys(g.log.stream, g.name), g.name, member, successor, millis(minIdle))
 	for again := true; again; {
 		err := g.log.exec(ctx, "remove consumer "+g.name+"/"+member, cmd, func(reply any) error {
 			parts, err := redis.Int64s(reply, nil)
@@ -421,9 +428,9 @@ func (g *Group) SetPaused(ctx context.Context, paused bool) error {
 	return g.log.exec(ctx, "pause "+g.name, eval(pauseScript, []string{PausedKey(g.log.stream)}, g.name), nil)
 }
 
-// PausedGroups returns the groups that SetPaused has paused.
-func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
-	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", PausedKey(l.stream)}, redis.Strings)
+// Paused returns the groups that SetPaused has paused.
+func (gs *Groups) Paused(ctx context.Context) (groups []string, err error) {
+	return query(ctx, gs.log, "SMEMBERS", command{"SMEMBERS", PausedKey(gs.log.stream)}, redis.Strings)
 }
 
 // SeekPlan describes the effects of [Group.Seek].
@@ -469,7 +476,7 @@ func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool
 	if dryRun {
 		return plan, nil
 	}
-	if err := g.log.exec(ctx, "seek "+g.name, g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move", ""), nil); err != nil {
+	if err := g.log.exec(ctx, "seek "+g.name, g.log.evalReady(placeScript, placeKeys(g.log.stream, g.name), g.name, positionOf(target), "move", ""), nil); err != nil {
 		return plan, err
 	}
 	_ = g.PruneFailures(ctx) // best effort, because the members also prune
@@ -483,7 +490,7 @@ func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err err
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
-	cmd := g.log.evalReady(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back", "")
+	cmd := g.log.evalReady(placeScript, placeKeys(g.log.stream, g.name), g.name, positionOf(target), "back", "")
 	return query(ctx, g.log, "seek back "+g.name, cmd, redis.Bool)
 }
 

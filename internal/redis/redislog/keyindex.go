@@ -30,10 +30,17 @@ const (
 	denseRatio = 5
 )
 
-// keyPage is [Log.ReadPage] for one key.
-func (l *Log) keyPage(ctx context.Context, q PageQuery) ([]evtlog.Record, State, error) {
+// KeyIndex maintains one stream's index of records by key, and its cache of last IDs.
+// It is safe for concurrent use.
+type KeyIndex struct{ log *Log }
+
+// KeyIndex returns a handle for the stream's key index.
+func (l *Log) KeyIndex() *KeyIndex { return &KeyIndex{l} }
+
+// readPage is [Log.ReadPage] for one key.
+func (x *KeyIndex) readPage(ctx context.Context, q PageQuery) ([]evtlog.Record, State, error) {
 	for mayScan := true; ; mayScan = false {
-		search := keySearch{log: l, key: q.Key, window: q.Window, skipArchived: q.SkipArchived, mayScan: mayScan, rest: q.Window}
+		search := keySearch{log: x.log, key: q.Key, window: q.Window, skipArchived: q.SkipArchived, mayScan: mayScan, rest: q.Window}
 		if err := search.run(ctx); err != nil {
 			return nil, State{}, err
 		}
@@ -182,7 +189,7 @@ func (k *keySearch) readIndex(ctx context.Context) (indexPage, error) {
 // runScript runs keyread.lua, which reads up to n records itself.
 func (k *keySearch) runScript(ctx context.Context, n int) (page indexPage, err error) {
 	w := k.rest
-	args := eval(keyReadScript, k.log.indexKeys(), k.key, paddedEntryID(w.After), paddedEntryID(w.To), w.Limit, wire.PageBytes, w.Reverse, n)[1:]
+	args := eval(keyReadScript, k.log.KeyIndex().keys(), k.key, paddedEntryID(w.After), paddedEntryID(w.To), w.Limit, wire.PageBytes, w.Reverse, n)[1:]
 	check := trailingCheck{log: k.log}
 	for send := keyReadScript.SendHash; ; {
 		err = k.log.with(ctx, "read a key of", func(s *session) error {
@@ -352,8 +359,8 @@ func paddedEntryID(id evtid.ID) string {
 	return string(ms) + zero[len(ms):len(zero)-len(seq)] + string(seq)
 }
 
-func (l *Log) indexKeys() []string {
-	return []string{l.stream.Key(), IndexKey(l.stream), LastIDsKey(l.stream)}
+func (x *KeyIndex) keys() []string {
+	return []string{x.log.stream.Key(), IndexKey(x.log.stream), LastIDsKey(x.log.stream)}
 }
 
 func isNoScript(err error) bool { return errors.As(err, new(redis.Error)) } // other error replies are a *ServerError
@@ -363,33 +370,33 @@ func rejectedWith(err error, prefix string) bool {
 	return ok && strings.HasPrefix(server.Message, prefix)
 }
 
-// PruneIndex removes trimmed records from the index of keys, until they are less than about a fifth of it.
-func (l *Log) PruneIndex(ctx context.Context) error {
+// Prune removes trimmed records from the index of keys, until they are less than about a fifth of it.
+func (x *KeyIndex) Prune(ctx context.Context) error {
 	const op = "prune the index of"
-	again, err := query(ctx, l, op, command{"EXISTS", IndexKey(l.stream)}, redis.Bool)
+	again, err := query(ctx, x.log, op, command{"EXISTS", IndexKey(x.log.stream)}, redis.Bool)
 	for again && err == nil {
-		again, err = query(ctx, l, op, eval(keyPruneScript, []string{l.stream.Key(), IndexKey(l.stream)}), redis.Bool)
+		again, err = query(ctx, x.log, op, eval(keyPruneScript, []string{x.log.stream.Key(), IndexKey(x.log.stream)}), redis.Bool)
 	}
 	return err
 }
 
-// DropIndex deletes the index of keys and the cache of last IDs. Both are rebuilt on demand.
-func (l *Log) DropIndex(ctx context.Context) error {
-	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream), LastIDsKey(l.stream)}, nil)
+// Drop deletes the index of keys and the cache of last IDs. Both are rebuilt on demand.
+func (x *KeyIndex) Drop(ctx context.Context) error {
+	return x.log.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(x.log.stream), LastIDsKey(x.log.stream)}, nil)
 }
 
 // DropLastIDs deletes the cache of last IDs (see scripts/lib/last_ids.lua). A caller that erases or expires
-// records must call DropLastIDs or DropIndex after trimming those records from Redis. Otherwise IfLast
+// records must call DropLastIDs or Drop after trimming those records from Redis. Otherwise IfLast
 // could still accept the ID of a removed record.
-func (l *Log) DropLastIDs(ctx context.Context) error {
-	return l.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(l.stream)}, nil)
+func (x *KeyIndex) DropLastIDs(ctx context.Context) error {
+	return x.log.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(x.log.stream)}, nil)
 }
 
 // EvictLastIDs deletes the cache of last IDs if Redis uses more than half of its memory limit, so that
 // the cache cannot take the room that records need. It does nothing if the server rejects INFO.
-func (l *Log) EvictLastIDs(ctx context.Context) error {
-	key := LastIDsKey(l.stream)
-	return l.with(ctx, "evict the cached last IDs of", func(s *session) error {
+func (x *KeyIndex) EvictLastIDs(ctx context.Context) error {
+	key := LastIDsKey(x.log.stream)
+	return x.log.with(ctx, "evict the cached last IDs of", func(s *session) error {
 		exists, err := redis.Bool(s.do(command{"EXISTS", key}))
 		if err != nil {
 			return err

@@ -10,6 +10,9 @@ import (
 // ArchiveLease names the lease of the process that archives a stream.
 const ArchiveLease = "archive"
 
+// CatchUpLease names the lease of the process that fills a stream's catch-up streams.
+const CatchUpLease = "late"
+
 // RecoveryLease names the lease that a process holds while it recovers or deletes a stream.
 const RecoveryLease = "recovery"
 

@@ -96,7 +96,7 @@ func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool)
 
 // PruneCatchUp removes the acknowledged records from a group's catch-up stream. It works at Redis's memory limit.
 func (g *Group) PruneCatchUp(ctx context.Context) error {
-	return g.log.exec(ctx, "prune "+g.name, eval(pruneScript, g.log.memberKeys(g.name), g.name), nil)
+	return g.log.exec(ctx, "prune "+g.name, eval(pruneScript, memberKeys(g.log.stream, g.name), g.name), nil)
 }
 
 // EvictUnread removes the unread records from a group's catch-up stream, which is later refilled from the archive.

@@ -123,19 +123,19 @@ type PeekedEntry struct {
 // PeekPending reads up to n pending entries within span, in ID order, without counting a delivery.
 // A short page does not mark the end, but an empty page does.
 func (g *Group) PeekPending(ctx context.Context, span Span, n int) ([]PeekedEntry, error) {
-	return g.peek(ctx, g.log.memberKeys(g.name), span, n)
+	return g.peek(ctx, memberKeys(g.log.stream, g.name), span, n)
 }
 
 // AllPending yields all pending entries of a group in pages of up to n, except for foreign entries.
 // It also works for a group without a catch-up stream.
-func (l *Log) AllPending(ctx context.Context, g GroupInfo, n int) iter.Seq2[[]PeekedEntry, error] {
-	keys := l.memberKeys(g.Name)
+func (gs *Groups) AllPending(ctx context.Context, g GroupInfo, n int) iter.Seq2[[]PeekedEntry, error] {
+	keys := memberKeys(gs.log.stream, g.Name)
 	if !g.HasCatchUp {
 		keys = keys[:1]
 	}
 	return func(yield func([]PeekedEntry, error) bool) {
 		for span := (Span{To: evtid.Max}); !span.Empty(); {
-			page, err := l.Group(g.Name).peek(ctx, keys, span, n)
+			page, err := gs.log.Group(g.Name).peek(ctx, keys, span, n)
 			if err != nil {
 				yield(nil, err)
 				return
@@ -289,7 +289,7 @@ func (g *Group) touch(ctx context.Context, op, member string, ids []evtid.ID, id
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	cmd := eval(touchScript, g.log.memberKeys(g.name), g.name, member, idle.Milliseconds(), uncounted)
+	cmd := eval(touchScript, memberKeys(g.log.stream, g.name), g.name, member, idle.Milliseconds(), uncounted)
 	for _, id := range ids {
 		cmd = append(cmd, id.Entry())
 	}

@@ -20,6 +20,13 @@ import (
 // copies from its own catch-up stream and is called lagging (see catchup.go). A Position combines the
 // group's progress in both streams with the dead letters that it has been asked to retry.
 
+// Positions reads and restores the positions of all groups of one stream, and stores their version.
+// It is safe for concurrent use.
+type Positions struct{ log *Log }
+
+// Positions returns a handle for the positions of the stream's groups.
+func (l *Log) Positions() *Positions { return &Positions{l} }
+
 // Position describes a group's progress: it has finished all records up to Read, except for those
 // in Unfinished.
 type Position struct {
@@ -65,7 +72,7 @@ func (p Position) normalized() Position {
 	return p
 }
 
-// GroupPositions is the result of [Log.Positions].
+// GroupPositions is the result of [Positions.Read].
 type GroupPositions struct {
 	// Version identifies the newest snapshot of the positions. It is written to Redis before the
 	// snapshot is archived, so a lower version in Redis means that Redis has lost writes.
@@ -91,17 +98,17 @@ type GroupPositions struct {
 // about 3 µs for each, and Redis serves no other client meanwhile.
 const rowsPerCall = 300
 
-// Positions reads the positions of all groups. stored names the groups in the archive's snapshot.
+// Read reads the positions of all groups. stored names the groups in the archive's snapshot.
 // Like the other methods that take a State, it returns [evtlog.ErrRecovering] if that epoch has ended.
 //
 // Long lists of unfinished records are read in several pages. Each page reads the group's position
 // atomically with the next part of its list, so a record is omitted only if it was finished at that
 // moment, even if seeks or trims happen between pages.
-func (l *Log) Positions(ctx context.Context, in State, stored []string) (GroupPositions, error) {
+func (ps *Positions) Read(ctx context.Context, in State, stored []string) (GroupPositions, error) {
 	var p GroupPositions
 	var incomplete []string
 	for {
-		page, err := l.readPositions(ctx, in, stored, incomplete, p.Groups)
+		page, err := ps.readPage(ctx, in, stored, incomplete, p.Groups)
 		if err != nil {
 			return GroupPositions{}, err
 		}
@@ -159,12 +166,12 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 	return append(incomplete, page.notReached...)
 }
 
-// readPositions reads the given groups, or all if none is given. The lists of a given group begin
+// readPage reads the given groups, or all if none is given. The lists of a given group begin
 // above its position in known.
-func (l *Log) readPositions(ctx context.Context, in State, stored, groups []string, known map[string]Position) (positionsPage, error) {
-	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive.groups, DelaysKey(l.stream)}
-	args := []any{l.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored)}
+func (ps *Positions) readPage(ctx context.Context, in State, stored, groups []string, known map[string]Position) (positionsPage, error) {
+	redrive := redriveKeys(ps.log.stream, "")
+	keys := []string{ps.log.stream.Key(), PositionsVersionKey(ps.log.stream), ps.log.stream.Archived(), PausedKey(ps.log.stream), redrive.groups, DelaysKey(ps.log.stream)}
+	args := []any{ps.log.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored)}
 	for _, group := range stored {
 		args = append(args, group)
 	}
@@ -172,7 +179,7 @@ func (l *Log) readPositions(ctx context.Context, in State, stored, groups []stri
 		from := known[group].Read.Next()
 		args = append(args, group, from.Entry(), from.String())
 	}
-	return query(ctx, l, "read positions", l.evalIn(in, readPositionsScript, keys, args...), positionsPageOf)
+	return query(ctx, ps.log, "read positions", ps.log.evalIn(in, readPositionsScript, keys, args...), positionsPageOf)
 }
 
 func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
@@ -265,9 +272,9 @@ func (p *positionPart) addRetried(items []string, limit int) error {
 // cutAt lowers Read to the end of a truncated list, because later records may be unfinished too.
 func (p *positionPart) cutAt(last evtid.ID) { p.Read = evtid.Earlier(p.Read, last) }
 
-// PositionsVersion returns [GroupPositions.Version].
-func (l *Log) PositionsVersion(ctx context.Context) (version evtid.ID, err error) {
-	err = l.exec(ctx, "read the version of the positions of", command{"HGET", PositionsVersionKey(l.stream), "id"}, func(reply any) error {
+// Version returns [GroupPositions.Version].
+func (ps *Positions) Version(ctx context.Context) (version evtid.ID, err error) {
+	err = ps.log.exec(ctx, "read the version of the positions of", command{"HGET", PositionsVersionKey(ps.log.stream), "id"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)
 		version, err = idAtOrBelow(cmp.Or(text, "0-0"))
 		return err
@@ -290,21 +297,21 @@ func (g *Group) Lost(ctx context.Context) (bool, error) {
 }
 
 // SwapVersion replaces the version prev with next. ok is false if the version is no longer prev.
-func (l *Log) SwapVersion(ctx context.Context, in State, prev, next evtid.ID) (ok bool, err error) {
-	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream)}
-	cmd := l.evalIn(in, swapVersionScript, keys, positionOf(prev), positionOf(next))
-	return query(ctx, l, "swap the version of the positions of", cmd, redis.Bool)
+func (ps *Positions) SwapVersion(ctx context.Context, in State, prev, next evtid.ID) (ok bool, err error) {
+	keys := []string{ps.log.stream.Key(), PositionsVersionKey(ps.log.stream)}
+	cmd := ps.log.evalIn(in, swapVersionScript, keys, positionOf(prev), positionOf(next))
+	return query(ctx, ps.log, "swap the version of the positions of", cmd, redis.Bool)
 }
 
 // ConfirmSnapshot records in Redis that a snapshot, which was read in the given epoch, is archived.
-func (l *Log) ConfirmSnapshot(ctx context.Context, epoch string, version evtid.ID) error {
-	return l.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(l.stream), "stored", version.String() + epoch}, nil)
+func (ps *Positions) ConfirmSnapshot(ctx context.Context, epoch string, version evtid.ID) error {
+	return ps.log.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(ps.log.stream), "stored", version.String() + epoch}, nil)
 }
 
-// ConfirmedSnapshot returns the ID of the last [Log.ConfirmSnapshot], or the zero ID if that had
+// ConfirmedSnapshot returns the ID of the last [Positions.ConfirmSnapshot], or the zero ID if that had
 // another epoch.
-func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
-	err = l.exec(ctx, "confirmed positions", command{"HGET", PositionsVersionKey(l.stream), "stored"}, func(reply any) error {
+func (ps *Positions) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
+	err = ps.log.exec(ctx, "confirmed positions", command{"HGET", PositionsVersionKey(ps.log.stream), "stored"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)
 		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch)) // with another epoch, the suffix remains and id is zero
 		return nil
@@ -312,18 +319,7 @@ func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID,
 	return id, err
 }
 
-// Erasures returns the stream's erasure counter as an opaque string. Pass it to
-// [Log.RestorePositions] or [Log.SetSnapshot], which refuse to write if an erasure has happened in
-// the meantime.
-func (l *Log) Erasures(ctx context.Context) (count string, err error) {
-	err = l.exec(ctx, "count of erasures", command{"GET", ErasuresKey(l.stream)}, func(reply any) error {
-		count, _ = redis.String(reply, nil)
-		return nil
-	})
-	return count, err
-}
-
-// Restore is the request of [Log.RestorePositions].
+// Restore is the request of [Positions.Restore].
 type Restore struct {
 	// The restore changes the version from Prev to Next.
 	Prev, Next evtid.ID
@@ -342,17 +338,17 @@ type Restore struct {
 // restoredMember owns the restored records that had no owner.
 const restoredMember = "restored"
 
-// RestorePositions recreates groups at their stored positions. It changes nothing and returns false
+// Restore recreates groups at their stored positions. It changes nothing and returns false
 // if the version or the erasure count has changed.
-func (l *Log) RestorePositions(ctx context.Context, in State, r Restore) (ok bool, err error) {
-	redrive := l.redriveKeys("")
+func (ps *Positions) Restore(ctx context.Context, in State, r Restore) (ok bool, err error) {
+	redrive := redriveKeys(ps.log.stream, "")
 	keys := []string{
-		l.stream.Key(), PositionsVersionKey(l.stream), PausedKey(l.stream),
-		TrimMarkKey(l.stream), ErasuresKey(l.stream), redrive.groups, DelaysKey(l.stream),
+		ps.log.stream.Key(), PositionsVersionKey(ps.log.stream), PausedKey(ps.log.stream),
+		TrimMarkKey(ps.log.stream), ErasuresKey(ps.log.stream), redrive.groups, DelaysKey(ps.log.stream),
 	}
 	args := []any{
 		positionOf(r.Prev), positionOf(r.Next), r.Erasures,
-		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive.queue, redrive.bodies, redriveSuffix, len(r.Delete),
+		ps.log.stream.CatchUpStream(""), GroupStartKey(ps.log.stream, ""), redrive.queue, redrive.bodies, redriveSuffix, len(r.Delete),
 	}
 	for _, group := range r.Delete {
 		args = append(args, group)
@@ -366,7 +362,7 @@ func (l *Log) RestorePositions(ctx context.Context, in State, r Restore) (ok boo
 			args = appendUnfinished(args, u, r.Records[u.ID])
 		}
 	}
-	ok, err = query(ctx, l, "restore positions", l.evalIn(in, restorePositionsScript, keys, args...), redis.Bool)
+	ok, err = query(ctx, ps.log, "restore positions", ps.log.evalIn(in, restorePositionsScript, keys, args...), redis.Bool)
 	if err != nil {
 		return false, err
 	}
@@ -374,7 +370,7 @@ func (l *Log) RestorePositions(ctx context.Context, in State, r Restore) (ok boo
 		return false, nil
 	}
 	for _, group := range r.Delete {
-		_ = l.Group(group).deleteFailures(ctx) // best effort, because leftover error texts are harmless and Erase removes them
+		_ = ps.log.Group(group).deleteFailures(ctx) // best effort, because leftover error texts are harmless and Erase removes them
 	}
 	return true, nil
 }

@@ -59,7 +59,7 @@ func TestPositionsJoinTheirPages(t *testing.T) {
 	if _, err := l.TrimThrough(t.Context(), at(rowsPerCall+10), at(backlog)); err != nil { // both streams have pending records
 		t.Fatal(err)
 	}
-	p, err := l.Positions(t.Context(), readyState(t, l), nil)
+	p, err := l.Positions().Read(t.Context(), readyState(t, l), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func positionsDuring(t *testing.T, srv *redistest.Server, l *Log, change func())
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return interrupted{conn, before}, err
 	}
-	p, err := openAt(t, Config{URL: srv.URL(), Dialer: dial}).Log(l.stream).Positions(t.Context(), readyState(t, l), []string{"g"})
+	p, err := openAt(t, Config{URL: srv.URL(), Dialer: dial}).Log(l.stream).Positions().Read(t.Context(), readyState(t, l), []string{"g"})
 	if err != nil || calls < 2 {
 		t.Fatalf("%d calls: %v", calls, err)
 	}

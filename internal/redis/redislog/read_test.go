@@ -346,7 +346,7 @@ func TestNoReverseRangeBeginsBelowTheStream(t *testing.T) {
 	_, err3 := l.find(ctx, rangeQuery{from: at(5).Entry()}, func(evtlog.Record) bool { return false })
 	_, err4 := l.Count(ctx, Span{After: at(5), To: at(20)}, 100, 1<<20)
 	_, err5 := l.TrimThrough(ctx, at(5), evtid.ID{})
-	_, _, err6 := l.Diverge(ctx, readyState(t, l), at(5), false)
+	_, _, err6 := l.Epoch().Diverge(ctx, readyState(t, l), at(5), false)
 	if err := errors.Join(err1, err2, err3, err4, err5, err6); err != nil {
 		t.Fatal(err)
 	}

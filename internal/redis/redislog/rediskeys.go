@@ -11,7 +11,7 @@ func EpochKey(s keyspace.StreamName) string { return s.Prefix() + "epoch" }
 // CommittedKey returns the key of the one-entry stream whose ID is the published watermark. Readers block on it.
 func CommittedKey(s keyspace.StreamName) string { return s.Prefix() + "committed" }
 
-// UndoKey returns the key of the stream that describes the unarchived atomic appends, for [Log.Undo].
+// UndoKey returns the key of the stream that describes the unarchived atomic appends, for [Epoch.Undo].
 func UndoKey(s keyspace.StreamName) string { return s.Prefix() + "undo" }
 
 // TrimMarkKey returns the key of the one-entry stream that records how far evtlog has trimmed.
@@ -55,3 +55,17 @@ func IdempotencyKey(s keyspace.StreamName, hash string) string { return s.Prefix
 
 // FenceKey returns the key of the string that makes the atomic appends of a lost connection fail.
 func FenceKey(s keyspace.StreamName, token string) string { return s.Prefix() + "void:" + token }
+
+// groupKeys returns the Redis keys that most group scripts take.
+func groupKeys(s keyspace.StreamName, group string) []string {
+	return []string{s.Key(), s.CatchUpStream(group), TrimMarkKey(s)}
+}
+
+func placeKeys(s keyspace.StreamName, group string) []string {
+	return append(groupKeys(s, group), GroupStartKey(s, group), MissedKey(s, group))
+}
+
+// memberKeys returns the Redis keys of the two streams that a group's members read.
+func memberKeys(s keyspace.StreamName, group string) []string {
+	return []string{s.Key(), s.CatchUpStream(group)}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/keyspace"
 )
 
 // When an operator retries a dead letter, its record is added to the group's redrive queue. The
@@ -47,18 +48,18 @@ func (k redriveKeySet) list() []string { return []string{k.queue, k.bodies, k.gr
 
 // redriveKeys returns the Redis keys of a group's redrive queue. For an empty group name, queue and
 // bodies are the prefixes that all groups share.
-func (l *Log) redriveKeys(group string) redriveKeySet {
-	prefix := l.stream.Prefix()
+func redriveKeys(s keyspace.StreamName, group string) redriveKeySet {
+	prefix := s.Prefix()
 	return redriveKeySet{
 		queue:  prefix + "redrive:" + group,
 		bodies: prefix + "redrive-bodies:" + group,
 		groups: prefix + "redriving",
-		lease:  LeaseKey(l.stream, RedriveLease(group)),
+		lease:  LeaseKey(s, RedriveLease(group)),
 	}
 }
 
 func (g *Group) changeRedrive(ctx context.Context, item, op string, args ...any) (bool, error) {
-	cmd := append(eval(redriveScript, g.log.redriveKeys(g.name).list(), g.name+redriveSuffix, item, op), args...)
+	cmd := append(eval(redriveScript, redriveKeys(g.log.stream, g.name).list(), g.name+redriveSuffix, item, op), args...)
 	return query(ctx, g.log, op+" retried dead letter of "+g.name, cmd, redis.Bool)
 }
 
@@ -89,12 +90,12 @@ func (g *Group) Redrives(ctx context.Context, skip map[string]bool, n int) ([]Re
 
 // redriveItems lists the items up to an index; -1 is the last.
 func (g *Group) redriveItems(ctx context.Context, last int) ([]string, error) {
-	return query(ctx, g.log, "list retried dead letters of "+g.name, command{"ZRANGE", g.log.redriveKeys(g.name).queue, 0, last}, redis.Strings)
+	return query(ctx, g.log, "list retried dead letters of "+g.name, command{"ZRANGE", redriveKeys(g.log.stream, g.name).queue, 0, last}, redis.Strings)
 }
 
 // redriveItemsOf lists the items of one record. It has several if more than one of its letters was retried.
 func (g *Group) redriveItemsOf(ctx context.Context, id evtid.ID) ([]string, error) {
-	cmd := command{"ZRANGEBYLEX", g.log.redriveKeys(g.name).queue, "[" + id.String(), "(" + id.String() + "~"}
+	cmd := command{"ZRANGEBYLEX", redriveKeys(g.log.stream, g.name).queue, "[" + id.String(), "(" + id.String() + "~"}
 	return query(ctx, g.log, "find retried dead letters of "+g.name, cmd, redis.Strings)
 }
 
@@ -114,7 +115,7 @@ const redrivesPerPage = 100
 // first.
 func (g *Group) AttemptedRedrives(ctx context.Context) iter.Seq2[[]Redrive, error] {
 	return func(yield func([]Redrive, error) bool) {
-		fields, err := query(ctx, g.log, "list retried dead letters of "+g.name, command{"HKEYS", g.log.redriveKeys(g.name).bodies}, redis.Strings)
+		fields, err := query(ctx, g.log, "list retried dead letters of "+g.name, command{"HKEYS", redriveKeys(g.log.stream, g.name).bodies}, redis.Strings)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -141,7 +142,7 @@ func (g *Group) MissingRedrives(ctx context.Context, items []string) (missing []
 	}
 	var cmds []command
 	for _, item := range items {
-		cmds = append(cmds, command{"HSTRLEN", g.log.redriveKeys(g.name).bodies, item})
+		cmds = append(cmds, command{"HSTRLEN", redriveKeys(g.log.stream, g.name).bodies, item})
 	}
 	err = g.log.with(ctx, "check retried dead letters of "+g.name, func(s *session) error {
 		sizes, err := s.pipelineAll(cmds...)
@@ -163,7 +164,7 @@ func (g *Group) loadRedrives(ctx context.Context, items []string) (page []Redriv
 	if len(items) == 0 {
 		return nil, nil
 	}
-	cmd := command{"HMGET", g.log.redriveKeys(g.name).bodies}
+	cmd := command{"HMGET", redriveKeys(g.log.stream, g.name).bodies}
 	for _, item := range items {
 		cmd = append(cmd, item, item+":attempts")
 	}
@@ -191,7 +192,7 @@ type Signals struct {
 
 // Signals reads the signals of the group with one command.
 func (g *Group) Signals(ctx context.Context) (Signals, error) {
-	all, err := query(ctx, g.log, "SUNION", command{"SUNION", PausedKey(g.log.stream), g.log.redriveKeys(g.name).groups, DelaysKey(g.log.stream), g.log.failureSignalsKey()}, redis.Strings)
+	all, err := query(ctx, g.log, "SUNION", command{"SUNION", PausedKey(g.log.stream), redriveKeys(g.log.stream, g.name).groups, DelaysKey(g.log.stream), failureSignalsKey(g.log.stream)}, redis.Strings)
 	s := Signals{Paused: slices.Contains(all, g.name), Redrive: slices.Contains(all, g.name+redriveSuffix)}
 	s.Delay, s.HasDelay = delaysOf(all)[g.name]
 	s.Pending = pendingSignalsOf(all, g.name)
@@ -199,12 +200,12 @@ func (g *Group) Signals(ctx context.Context) (Signals, error) {
 }
 
 // RedriveCounts returns the number of items of each group that has any.
-func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
-	groups, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.redriveKeys("").groups}, redis.Strings)
+func (gs *Groups) RedriveCounts(ctx context.Context) (map[string]int64, error) {
+	groups, err := query(ctx, gs.log, "SMEMBERS", command{"SMEMBERS", redriveKeys(gs.log.stream, "").groups}, redis.Strings)
 	counts := map[string]int64{}
 	for i := 0; i < len(groups) && err == nil; i++ {
 		group := strings.TrimSuffix(groups[i], redriveSuffix)
-		counts[group], err = query(ctx, l, "ZCARD", command{"ZCARD", l.redriveKeys(group).queue}, redis.Int64)
+		counts[group], err = query(ctx, gs.log, "ZCARD", command{"ZCARD", redriveKeys(gs.log.stream, group).queue}, redis.Int64)
 	}
 	return counts, err
 }

@@ -1,10 +1,7 @@
 package redislog
 
 import (
-	"cmp"
 	"context"
-
-	"github.com/evtlog/evtlog/evtid"
 )
 
 // The number of entries that have left a stream is Redis's count of added entries minus the stream's
@@ -14,7 +11,7 @@ import (
 //
 // A group loses no archived record to such a removal. The trim mark is raised over the removed records
 // (lib/cover.lua), so that groups receive their unread records from the archive as after any trim. Pending
-// entries move to the catch-up stream as placeholders, until the archiver calls [Log.RestorePending].
+// entries move to the catch-up stream as placeholders, until the archiver calls [CatchUp.RestorePending].
 
 var (
 	removalsScript       = script("removals")
@@ -30,7 +27,7 @@ type Removals struct {
 	Span
 	// Entries counts all removed entries, including archived ones.
 	Entries int64
-	// RestoreRequests is above zero if the caller must call [Log.RestorePending].
+	// RestoreRequests is above zero if the caller must call [CatchUp.RestorePending].
 	RestoreRequests int64
 }
 
@@ -71,41 +68,4 @@ func (l *Log) AcceptRemovals(ctx context.Context, in State) (r Removals, err err
 	}
 	r.To, err = idAtOrBelow(to)
 	return r, err
-}
-
-// EpochInfo contains fields of the epoch hash, and the count of removals. Unlike a [State], it does not
-// prove that the epoch is current, so it is suitable only for reports.
-type EpochInfo struct {
-	// Epoch and RolledBack are described at [State].
-	Epoch      string
-	RolledBack evtid.ID
-	// Commit is that of [Settings], if HasSettings is true.
-	HasSettings, Commit bool
-	// Removed counts the entries that evtlog has removed. accepted counts the removals of other Redis
-	// clients that evtlog has dealt with.
-	Removed, accepted int64
-}
-
-// EpochInfo uses no script, so it needs no write permission.
-func (l *Log) EpochInfo(ctx context.Context) (e EpochInfo, err error) {
-	var rolledBack, identity string
-	err = l.with(ctx, "read the epoch of", func(s *session) error {
-		replies, err := s.pipelineAll(
-			command{"HMGET", EpochKey(l.stream), "epoch", "rolled_back", "archive", "commit"},
-			command{"HMGET", RemovedKey(l.stream), "own", "others"},
-		)
-		if err != nil {
-			return err
-		}
-		if err := scan(replies[1], &e.Removed, &e.accepted); err != nil {
-			return err
-		}
-		return scan(replies[0], &e.Epoch, &rolledBack, &identity, &e.Commit)
-	})
-	if err != nil {
-		return e, err
-	}
-	e.HasSettings = identity != ""
-	e.RolledBack, err = idAtOrBelow(cmp.Or(rolledBack, "0-0"))
-	return e, err
 }

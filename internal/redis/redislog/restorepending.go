@@ -15,14 +15,14 @@ const restoreBytes = 4 << 20
 
 var errErasedMeanwhile = errors.New("records were erased during the restore")
 
-// RequestRestore asks the archiver to call [Log.RestorePending] in its next cycle.
-func (l *Log) RequestRestore(ctx context.Context) error { return l.addRestoreRequests(ctx, 1) }
+// RequestRestore asks the archiver to call [CatchUp.RestorePending] in its next cycle.
+func (c *CatchUp) RequestRestore(ctx context.Context) error { return c.addRestoreRequests(ctx, 1) }
 
-func (l *Log) addRestoreRequests(ctx context.Context, n int64) error {
-	return l.exec(ctx, "request pending records of", l.evalReady(requestRestoreScript, []string{l.stream.Key()}, n), nil)
+func (c *CatchUp) addRestoreRequests(ctx context.Context, n int64) error {
+	return c.log.exec(ctx, "request pending records of", c.log.evalReady(requestRestoreScript, []string{c.log.stream.Key()}, n), nil)
 }
 
-// PendingRestore contains the arguments of [Log.RestorePending].
+// PendingRestore contains the arguments of [CatchUp.RestorePending].
 type PendingRestore struct {
 	// In must be ready. Entries above its watermark are left to the consumers.
 	In State
@@ -37,8 +37,8 @@ type PendingRestore struct {
 // RestorePending copies archived records into the pending entries whose bodies another Redis client has
 // removed. The entries keep their owners and delivery counts. If the call fails or an erasure
 // interrupts it, the requests remain for the next call.
-func (l *Log) RestorePending(ctx context.Context, r PendingRestore) error {
-	groups, err := l.Groups(ctx)
+func (c *CatchUp) RestorePending(ctx context.Context, r PendingRestore) error {
+	groups, err := c.log.Groups().List(ctx)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (l *Log) RestorePending(ctx context.Context, r PendingRestore) error {
 		if !g.HasCatchUp || g.Pending == 0 {
 			continue
 		}
-		err := l.restoreGroup(ctx, g, r)
+		err := c.restoreGroup(ctx, g, r)
 		if errors.Is(err, errErasedMeanwhile) {
 			return nil
 		}
@@ -54,12 +54,12 @@ func (l *Log) RestorePending(ctx context.Context, r PendingRestore) error {
 			return err
 		}
 	}
-	return l.addRestoreRequests(ctx, -r.Requests)
+	return c.addRestoreRequests(ctx, -r.Requests)
 }
 
-func (l *Log) restoreGroup(ctx context.Context, g GroupInfo, r PendingRestore) (err error) {
+func (c *CatchUp) restoreGroup(ctx context.Context, g GroupInfo, r PendingRestore) (err error) {
 	var missing []evtid.ID
-	for page, err := range l.AllPending(ctx, g, maxCount) {
+	for page, err := range c.log.Groups().AllPending(ctx, g, maxCount) {
 		if err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (l *Log) restoreGroup(ctx context.Context, g GroupInfo, r PendingRestore) (
 		}
 	}
 	for len(missing) > 0 {
-		missing, err = l.Group(g.Name).restoreOldest(ctx, missing, r)
+		missing, err = c.log.Group(g.Name).restoreOldest(ctx, missing, r)
 		if err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (g *Group) restoreOldest(ctx context.Context, ids []evtid.ID, r PendingRest
 		args = append(append(args, ids[0].Entry(), len(body)), body...)
 		size += evtlog.Size(record.Fields)
 	}
-	keys := append(g.log.memberKeys(g.name), g.log.stream.CatchUpStream(""), ErasuresKey(g.log.stream))
+	keys := append(memberKeys(g.log.stream, g.name), g.log.stream.CatchUpStream(""), ErasuresKey(g.log.stream))
 	var done bool
 	var acknowledged any
 	err = g.log.exec(ctx, "restore pending records of "+g.name, g.log.evalIn(r.In, restorePendingScript, keys, args...), func(reply any) error {

@@ -4,14 +4,10 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"iter"
-	"time"
 
 	"github.com/gomodule/redigo/redis"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
 // This file contains the writes with which package recovery rolls back a stream that has diverged
@@ -19,10 +15,8 @@ import (
 // given epoch has ended.
 
 var (
-	divergeScript     = script("diverge")
-	undoScript        = script("undo")
-	restoreKeysScript = script("restore_keys")
-	keysMissingScript = script("keys_missing")
+	divergeScript = script("diverge")
+	undoScript    = script("undo")
 )
 
 // Diverge begins a new epoch in the phase [Diverged], and raises the stream's last ID and the trim
@@ -32,18 +26,18 @@ var (
 // Diverge also forgets which entries other Redis clients have removed so far, for example with XTRIM, so
 // that [Log.AcceptRemovals] does not report them. If keepRemovals is true, those removals are still
 // reported.
-func (l *Log) Diverge(ctx context.Context, in State, w evtid.ID, keepRemovals bool) (next State, skipped []string, err error) {
+func (e *Epoch) Diverge(ctx context.Context, in State, w evtid.ID, keepRemovals bool) (next State, skipped []string, err error) {
 	next = in
 	next.Phase, next.Epoch = Diverged, rand.Text()
 	next.Trimmed, next.RolledBack = evtid.Later(in.Trimmed, w), w
-	keys := []string{l.stream.Key(), l.stream.Archived(), TrimMarkKey(l.stream)}
-	cmd := l.evalIn(in, divergeScript, keys,
-		textOf(in.Published), positionOf(in.Published), positionOf(w), next.Epoch, l.stream.CatchUpStream(""), l.missedPrefix(), keepRemovals)
-	skipped, err = query(ctx, l, "roll back", cmd, redis.Strings)
+	keys := []string{e.log.stream.Key(), e.log.stream.Archived(), TrimMarkKey(e.log.stream)}
+	cmd := e.log.evalIn(in, divergeScript, keys,
+		textOf(in.Published), positionOf(in.Published), positionOf(w), next.Epoch, e.log.stream.CatchUpStream(""), missedPrefix(e.log.stream), keepRemovals)
+	skipped, err = query(ctx, e.log, "roll back", cmd, redis.Strings)
 	return next, skipped, err
 }
 
-// Undone describes the records that [Log.Undo] has deleted. The span can also contain plain
+// Undone describes the records that [Epoch.Undo] has deleted. The span can also contain plain
 // appends, which remain.
 type Undone struct {
 	Span
@@ -53,11 +47,11 @@ type Undone struct {
 // Undo reverts the idempotency keys of the atomic appends above the published
 // watermark, deletes their records above the archive's watermark w, and drops the key index. The
 // result is valid even after an error.
-func (l *Log) Undo(ctx context.Context, in State, w evtid.ID) (undone Undone, err error) {
-	keys := []string{l.stream.Key(), UndoKey(l.stream), IndexKey(l.stream), LastIDsKey(l.stream)}
-	cmd := l.evalIn(in, undoScript, keys, positionOf(in.Published), positionOf(w))
+func (e *Epoch) Undo(ctx context.Context, in State, w evtid.ID) (undone Undone, err error) {
+	keys := []string{e.log.stream.Key(), UndoKey(e.log.stream), IndexKey(e.log.stream), LastIDsKey(e.log.stream)}
+	cmd := e.log.evalIn(in, undoScript, keys, positionOf(in.Published), positionOf(w))
 	for again := true; again; {
-		reply, err := query(ctx, l, "undo atomic appends to", cmd, redis.Values)
+		reply, err := query(ctx, e.log, "undo atomic appends to", cmd, redis.Values)
 		if err != nil {
 			return undone, err
 		}
@@ -85,43 +79,4 @@ func (u *Undone) add(call any) error {
 	u.Span = Span{After: first.Prev(), To: evtid.Later(u.To, last)}
 	u.Records += records
 	return errors.Join(firstErr, lastErr)
-}
-
-// keysPerRestore is how many keys one script sets, so that it takes about two milliseconds.
-const keysPerRestore = 500
-
-// RestoreKeys restores the idempotency keys that archived records carry. The
-// records must be in ID order. remaining returns the rest of a record's idempotency window.
-func (l *Log) RestoreKeys(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], remaining func(evtid.ID) time.Duration) error {
-	keys := []string{l.stream.Key()}
-	var args []any
-	flush := func() error {
-		cmd := l.evalIn(in, restoreKeysScript, keys, args...)
-		keys, args = keys[:1], args[:0]
-		return l.exec(ctx, "restore the idempotency keys of", cmd, nil)
-	}
-	for r, err := range records {
-		if err != nil {
-			return err
-		}
-		tag, ok := wire.ParseIdempotencyTag(r)
-		if !ok {
-			continue
-		}
-		keys = append(keys, IdempotencyKey(l.stream, tag.Hash))
-		args = append(args, r.ID.Entry()+" "+tag.Digest, millis(remaining(r.ID)))
-		if len(keys) <= keysPerRestore {
-			continue
-		}
-		if err := flush(); err != nil {
-			return err
-		}
-	}
-	return flush()
-}
-
-// SetKeysMissing sets [State.KeysMissing], which outlasts the epoch.
-func (l *Log) SetKeysMissing(ctx context.Context, in State, through evtid.ID) error {
-	cmd := l.evalIn(in, keysMissingScript, []string{l.stream.Key()}, positionOf(through))
-	return l.exec(ctx, "restore the idempotency keys of", cmd, nil)
 }

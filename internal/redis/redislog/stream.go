@@ -118,7 +118,7 @@ func (l *Log) Delete(ctx context.Context) error {
 	if err := l.exec(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
 		return err
 	}
-	return l.deleteSnapshots(ctx, addr) // removes snapshots that were stored during the scan
+	return l.Snapshots().deleteAll(ctx, addr) // removes snapshots that were stored during the scan
 }
 
 // Delete removes a group with its pending entries, failure notes, catch-up stream, redrive queue,
@@ -128,8 +128,8 @@ func (g *Group) Delete(ctx context.Context) error {
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return err
 	}
-	keys := append(g.log.memberKeys(g.name), GroupStartKey(g.log.stream, g.name), PausedKey(g.log.stream))
-	keys = append(keys, g.log.redriveKeys(g.name).list()...)
+	keys := append(memberKeys(g.log.stream, g.name), GroupStartKey(g.log.stream, g.name), PausedKey(g.log.stream))
+	keys = append(keys, redriveKeys(g.log.stream, g.name).list()...)
 	keys = append(keys, MissedKey(g.log.stream, g.name), DelaysKey(g.log.stream))
 	if err := g.log.exec(ctx, "delete group "+g.name, eval(deleteGroupScript, keys, g.name, g.name+redriveSuffix), nil); err != nil {
 		return err
@@ -201,7 +201,7 @@ func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	epoch, err := l.EpochInfo(ctx)
+	epoch, err := l.Epoch().Info(ctx)
 	if err != nil {
 		return evtid.ID{}, err
 	}

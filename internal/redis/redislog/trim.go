@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -63,11 +64,11 @@ func (g *Group) Missed(ctx context.Context) (span Span, err error) {
 }
 
 // missedPrefix is the argument for note_missed in lib/missed.lua.
-func (l *Log) missedPrefix() string {
-	if l.stream.Adopted() {
+func missedPrefix(s keyspace.StreamName) string {
+	if s.Adopted() {
 		return ""
 	}
-	return MissedKey(l.stream, "")
+	return MissedKey(s, "")
 }
 
 // WatermarkError is returned when the published watermark differs from the watermark that the
@@ -160,7 +161,7 @@ func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitF
 // runTrim calls trim.lua until it has finished. Unless only is empty, the script deletes just those entries.
 func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGroups bool, only []evtid.ID) (result TrimResult, err error) {
 	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived()}
-	args := []any{through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, l.missedPrefix()}
+	args := []any{through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, missedPrefix(l.stream)}
 	for _, id := range only {
 		args = append(args, id.Entry())
 	}
@@ -287,7 +288,7 @@ func (l *Log) findObstacle(ctx context.Context, through evtid.ID, archived, wait
 // slowestForeignGroup returns nil if the groups without a catch-up stream have finished all records
 // through an ID.
 func (l *Log) slowestForeignGroup(ctx context.Context, through evtid.ID) (*HeldError, error) {
-	groups, err := l.Groups(ctx)
+	groups, err := l.Groups().List(ctx)
 	if err != nil {
 		return nil, err
 	}

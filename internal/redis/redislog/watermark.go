@@ -59,7 +59,7 @@ func (l *Log) ReadBatch(ctx context.Context, after evtid.ID, n int) (batch Batch
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: "(" + positionOf(after), to: "+", n: n,
-		then: []followUp{{l.stateCommand(), func(reply any, err error) error {
+		then: []followUp{{l.Epoch().stateCommand(), func(reply any, err error) error {
 			batch.State, err = stateOf(reply, err)
 			return err
 		}}},
@@ -67,4 +67,20 @@ func (l *Log) ReadBatch(ctx context.Context, after evtid.ID, n int) (batch Batch
 	batch.Records, batch.Foreign = got.records, got.foreign
 	batch.More = wire.PageFull(got.records, n)
 	return batch, err
+}
+
+// PublishWatermark raises the published watermark to w. Call it after archiving a batch, and pass the
+// ready state in which the batch was read. It returns [evtlog.ErrRecovering] if the epoch or the
+// published watermark has changed since that state.
+func (l *Log) PublishWatermark(ctx context.Context, in State, w evtid.ID) error {
+	return l.publish(ctx, in, w)
+}
+
+func (l *Log) publish(ctx context.Context, in State, w evtid.ID, fields ...any) error {
+	if w.Less(in.Published) {
+		return badArgument("PublishWatermark", "w", "must not be below the published watermark")
+	}
+	keys := []string{l.stream.Key(), l.stream.Archived(), CommittedKey(l.stream), UndoKey(l.stream)}
+	args := append([]any{textOf(in.Published), textOf(w), positionOf(in.Published), positionOf(w)}, fields...)
+	return l.exec(ctx, "publish the watermark of", l.evalIn(in, publishWatermarkScript, keys, args...), nil)
 }

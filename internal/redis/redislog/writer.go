@@ -131,7 +131,7 @@ func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
 	}
 	receiveRest := w.receiveMarks
 	if w.log.archived {
-		w.conn.send(w.log.stateCommand())
+		w.conn.send(w.log.Epoch().stateCommand())
 		receiveRest = w.receiveState
 	} else {
 		w.conn.send(command{"GET", w.log.stream.Archived()}, command{"XREVRANGE", TrimMarkKey(w.log.stream), "+", "-", "COUNT", "1"})

@@ -79,7 +79,7 @@ func (s *Stream) Append() evtlog.ID {
 // State returns the stream's state in Redis.
 func (s *Stream) State() redislog.State {
 	s.t.Helper()
-	state, err := s.Redis.State(s.t.Context())
+	state, err := s.Redis.Epoch().State(s.t.Context())
 	s.must(err)
 	return state
 }
