@@ -141,7 +141,7 @@ func TestCountsAndTiersFollowAnErasure(t *testing.T) {
 	s := newSite(t, Options{}, acknowledge)
 	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
 	must(t, err)
-	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "orders", Archive: store})
+	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "orders", Archive: store, Durability: runtime.Batch(10_000)})
 	for _, key := range []string{"ada", "bob", "eve", "ada"} {
 		_, err := log.Append(t.Context(), evtlog.F("key", key))
 		must(t, err)

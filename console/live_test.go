@@ -100,7 +100,7 @@ func TestEventStreamEndsAfterAMinute(t *testing.T) {
 func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
-	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: evtlogtest.NewArchive()})
+	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)})
 	c := &collector{source: source{rt}, streams: map[evtlog.StreamName]*stream{}}
 	now := time.Now().Add(-time.Hour)
 	samplesIn := func(d time.Duration) (n int) {

@@ -17,7 +17,7 @@ streams:
   - name: shop/orders
     keep_last: 1000 # how many records stay in Redis; default: all, but at most 1000 in the in-process Redis
     # keep_for: 24h
-    # durability: commit # acknowledge an append only once it is archived; batch:100 archives 100 records at a time
+    # durability: batch:100 # acknowledge an append before it is archived; the default, commit, waits for the archive
     # expire: 90d # deletes older records from Redis, archive and bucket
     # idempotency_window: 5m # how long an Idempotency-Key is remembered
     # strict: true # if another writer appends first, reply 409 instead of retrying with a new ID

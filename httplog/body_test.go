@@ -193,7 +193,7 @@ func (s *site) wantEvents(path, want string) {
 func TestLargestRecordWithIdempotencyKeyIsArchived(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	if _, err := s.rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/kept", Archive: archivetest.NewMemory()}); err != nil {
+	if _, err := s.rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/kept", Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}); err != nil {
 		t.Fatal(err)
 	}
 	event := `"` + strings.Repeat("x", evtlog.MaxRecordBytes-len(`data""`)) + `"`

@@ -55,7 +55,7 @@ func TestPanicRestartsOnlyItsActor(t *testing.T) {
 			ctx, srv, b := wait.Context(t), redistest.Start(t), &panicInjector{Handler: slog.DiscardHandler, actorPackage: pkg}
 			cfg := runtime.StreamConfig{Name: streamName, Retention: evtlog.KeepLast(200)}
 			if pkg != "retention" {
-				cfg.Archive = openArchiveFile(t)
+				cfg.Archive, cfg.Durability = openArchiveFile(t), runtime.Batch(10_000)
 			}
 			rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL(), Credentials: b.credentials}, Logger: slog.New(b), Streams: []runtime.StreamConfig{cfg}})
 			s, got, handled := rt.Stream(streamName), newReceipts(), &sync.Map{}
@@ -116,7 +116,7 @@ func waitForConsoleComponents(t *testing.T, rt *runtime.Runtime, pattern string)
 func TestIdleStreamWakes(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), openArchiveFile(t)
-	startWithStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)})
+	startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)})
 	leases := func() string { return srv.Do("EXISTS", key+":lease:archive", key+":lease:late") }
 	for _, change := range [][]string{{"XADD", key, "*", "n", "1"}, {"FLUSHALL"}} {
 		wait.For(t, "the actors work", func() bool { return leases() == ":2" })

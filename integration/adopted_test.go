@@ -50,7 +50,7 @@ func TestAdoptedStreamKeepsEntriesThatCannotBeArchived(t *testing.T) {
 		}
 		srv.Do("XADD", "orders", id, "v", value)
 	}
-	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)}
+	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)}
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	if _, err := rt.Open(ctx, cfg); !strings.Contains(fmt.Sprint(err), "before 2024") {
 		t.Fatalf("Open: %v", err)
@@ -113,7 +113,7 @@ func TestAdoptedStreamIsReadByKey(t *testing.T) {
 	for range 3 {
 		srv.Do("XADD", "orders", "*", "key", "ada")
 	}
-	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)}
+	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)}
 	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
 	archiveAndExpectLength(t, orders, 1)
 	if got := collect(t, orders.Key("ada"), evtlog.Window{}); len(got) != 3 {
@@ -137,7 +137,7 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 		}
 	}
 	for _, name := range []evtlog.StreamName{"orders:v1", "{shop}:orders"} {
-		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name, Archive: store, Retention: evtlog.KeepLast(1)})
+		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name, Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)})
 		must(s, err)
 		for _, key := range []string{"ada", "bob", "cy"} {
 			id, _, err := s.Key(key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")})

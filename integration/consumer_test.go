@@ -176,7 +176,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	simulateCrashedConsumer(t, srv, "m1", 5)
 	simulateCrashedConsumer(t, srv, "dead", 5)
 	agePending(srv, "dead", ids[5:10])
-	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(3), Archive: store})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(3), Archive: store, Durability: runtime.Batch(10_000)})
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}

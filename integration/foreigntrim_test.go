@@ -39,7 +39,7 @@ func TestGroupReceivesArchivedRecordsThatAnotherClientRemoved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			srv, stream := redistest.Start(t), runtime.StreamConfig{Name: streamName, Archive: openArchiveFile(t)}
+			srv, stream := redistest.Start(t), runtime.StreamConfig{Name: streamName, Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)}
 			writer, log := startWithStream(t, srv, stream)
 			ids := appendAndArchive(t, log, 10, "x")
 			srv.Do("XGROUP", "CREATE", key, "g", "0")
@@ -90,7 +90,7 @@ func TestGroupReceivesArchivedRecordsThatAnotherClientRemoved(t *testing.T) {
 func TestReadsDoNotSkipAnArchivedRecordThatAnotherClientDeleted(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	ids := appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
 	srv.Do("XDEL", key, ids[2].Entry())

@@ -24,7 +24,7 @@ func stopDuring(t *testing.T, interrupt bool) *redistest.Server {
 		work = time.Hour
 	}
 	rt := start(t, fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName, Archive: store, Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "first"}, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
 			log := <-began
 			interrupted := supervise.Wait(ctx, work)

@@ -17,7 +17,7 @@ func TestPlainClientGetsTrimmedRecordsFromItsCatchUpStream(t *testing.T) {
 	t.Parallel()
 	const records, kept, late = 5000, 100, key + ":late:g"
 	srv, ctx := redistest.Start(t), testContext(t)
-	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.Keep{Last: kept, Exact: true}})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: kept, Exact: true}})
 
 	member := dialRawClient(t, srv.Addr)
 	member.must(t, "XGROUP", "CREATE", key, "g", "0", "MKSTREAM")

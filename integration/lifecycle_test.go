@@ -19,7 +19,7 @@ import (
 func archivedDeployment(t *testing.T) (*redistest.Server, archive.Archive) {
 	t.Helper()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	appendAndArchive(t, log, 3, "x")
 	stop(t, rt)
 	return srv, store
@@ -89,7 +89,7 @@ func TestReconcileReplacesTheArchiveOfAWaitingStream(t *testing.T) {
 	if err := openRedisLog(t, srv).Epoch().End(ctx); err != nil {
 		t.Fatal(err)
 	}
-	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: replacement})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: replacement, Durability: runtime.Batch(10_000)})
 	if err := log.Admin().Reconcile(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ func newCrowdedRuntime(t *testing.T) *crowdedRuntime {
 
 func (c *crowdedRuntime) open(name evtlog.StreamName) *runtime.Stream {
 	c.t.Helper()
-	s, err := c.rt.Open(wait.Context(c.t), runtime.StreamConfig{Name: name, Archive: c.store, Retention: evtlog.KeepLast(1)})
+	s, err := c.rt.Open(wait.Context(c.t), runtime.StreamConfig{Name: name, Archive: c.store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)})
 	if err != nil {
 		c.t.Fatal(err)
 	}

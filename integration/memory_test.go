@@ -129,7 +129,7 @@ func (r *smallRuntime) memory() redislog.Memory {
 
 func TestEvictionMakesRoomWithEveryDurability(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]runtime.Durability{"commit": runtime.Commit, "batch": runtime.Batch(1000), "each second": 0} {
+	for name, durability := range map[string]runtime.Durability{"commit": runtime.Commit, "batch": runtime.Batch(1000)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := startSmallRuntime(t, openArchiveFile(t))
@@ -377,7 +377,7 @@ func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 func TestIdempotencyKeysOfOneStreamDoNotBlockOtherAppends(t *testing.T) {
 	t.Parallel()
 	ctx, r := wait.Context(t), startSmallRuntime(t, archivetest.NewMemory())
-	busy, err := r.Open(ctx, runtime.StreamConfig{Name: "shop/busy", IdempotencyWindow: time.Hour})
+	busy, err := r.Open(ctx, runtime.StreamConfig{Name: "shop/busy", Durability: runtime.Batch(10_000), IdempotencyWindow: time.Hour})
 	r.check(err)
 	send := func(s *runtime.Stream, request string) (duplicate bool, err error) {
 		_, duplicate, err = s.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, []evtlog.Field{evtlog.F("v", "1")})
@@ -409,7 +409,7 @@ func TestIdempotencyKeysOfOneStreamDoNotBlockOtherAppends(t *testing.T) {
 	r.check(err)
 
 	r.check(busy.Delete(ctx)) // frees the idempotency keys, as the end of their window would
-	busy, err = r.Open(ctx, runtime.StreamConfig{Name: "shop/busy"})
+	busy, err = r.Open(ctx, runtime.StreamConfig{Name: "shop/busy", Durability: runtime.Batch(10_000)})
 	r.check(err)
 	wait.For(t, "room for a new idempotency key", func() bool { _, err := send(busy, "later"); return err == nil })
 }

@@ -71,7 +71,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	}
 	join()             // the log is empty
 	srv.Do("FLUSHALL") // removes the group before an archive stores its position
-	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t)})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)})
 	ids := appendAndArchive(t, log, 20, "x")
 	srv.Do("FLUSHALL")
 	appendAndArchive(t, log, 0, "")
@@ -86,7 +86,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	old := appendAndArchive(t, log, 5, "old")
 	stop(t, writer)
 	srv.Do("FLUSHALL")
@@ -116,7 +116,7 @@ func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, log = startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	next := appendAndArchive(t, log, 1, "new")[0]
 	for group, want := range map[string]evtid.ID{"new": next, "recreated": old[2], "movedback": old[2]} {
 		if got := wait.Receive(t, "the first record", consume(log, group)); got != want {

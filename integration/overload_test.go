@@ -45,7 +45,7 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 	o := overloaded{srv: redistest.Start(t, "--maxmemory", "60mb")}
 	store, cfg := archivetest.NewMemory(), runtime.StreamConfig{Name: streamName}
 	if hasArchive {
-		cfg.Archive = store
+		cfg.Archive, cfg.Durability = store, runtime.Batch(10_000)
 	}
 	o.endArchiver = archiveOldRecords(t, o.srv, store)
 	o.rt, o.stream = startWithStream(t, o.srv, cfg)
@@ -211,7 +211,7 @@ func TestLongAppendsThatOutrunTheArchiveDoNotFillRedis(t *testing.T) {
 		return nil
 	}}
 	srv := redistest.Start(t, "--maxmemory", "160mb")
-	_, stream := startWithStream(t, srv, runtime.StreamConfig{Name: streamName, Archive: slow, Retention: evtlog.KeepLast(4)})
+	_, stream := startWithStream(t, srv, runtime.StreamConfig{Name: streamName, Archive: slow, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(4)})
 	var appends sync.WaitGroup
 	for range callers {
 		appends.Go(func() {
@@ -263,7 +263,7 @@ func TestFullServerFreesItselfAfterAnOutage(t *testing.T) {
 			var trims atomic.Int64
 			stream := start(t, fixture.Process{
 				Redis:   runtime.Redis{URL: serve(t)},
-				Streams: []runtime.StreamConfig{{Name: streamName, Archive: unavailable, Retention: evtlog.KeepLast(1)}},
+				Streams: []runtime.StreamConfig{{Name: streamName, Archive: unavailable, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)}},
 				Observer: func(n notice.Notice) {
 					if _, ok := n.(notice.Trimmed); ok {
 						trims.Add(1)

@@ -52,7 +52,7 @@ func startFullRuntime(t *testing.T) *fullRuntime {
 	f.Runtime = start(t, fixture.Process{
 		Redis:       runtime.Redis{URL: "redis://app:secret@" + f.srv.Addr},
 		Supervision: supervise.Policy{MaxRestarts: -1},
-		Streams:     []runtime.StreamConfig{{Name: streamName, Archive: f.store}, {Name: "q/short", Retention: evtlog.KeepLast(10)}},
+		Streams:     []runtime.StreamConfig{{Name: streamName, Archive: f.store, Durability: runtime.Batch(10_000)}, {Name: "q/short", Retention: evtlog.KeepLast(10)}},
 		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: func(_ context.Context, d evtlog.Delivery) error {
 			f.handled.Store(d.ID, nil)
 			return nil
@@ -204,7 +204,7 @@ func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 		t.Errorf("pause: %v", err)
 	}
 
-	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openArchiveFile(t)})
+	_, log = startWithStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)})
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	srv := smallServer(t)
 	rt := start(t, fixture.Process{
 		Redis:     runtime.Redis{URL: srv.URL()},
-		Streams:   []runtime.StreamConfig{{Name: streamName, Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)}},
+		Streams:   []runtime.StreamConfig{{Name: streamName, Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(10)}},
 		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: alwaysDead}},
 	})
 	for range 20 {
@@ -87,7 +87,7 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 
 func TestDeadLettersOutliveRedis(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)}
 	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 20, "x")
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil)
@@ -108,7 +108,7 @@ func TestDeadLettersOutliveRedis(t *testing.T) {
 // writer's process has archived it.
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()
-	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
+	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)}
 	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 120, tenKB)
 	stop(t, writer)
@@ -167,7 +167,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := smallServer(t)
-			_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
+			_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(10)})
 			var corrected atomic.Bool
 			consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MaxWaiting: c.maxWaiting, MaxDeliveries: -1}, Handler: func(context.Context, evtlog.Delivery) error {
 				if corrected.Load() {
@@ -193,7 +193,7 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
+	_, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(10)})
 	first := appendAndArchive(t, log, 1, tenKB)[0]
 	for range 20 {
 		appendAndArchive(t, log, 50, tenKB)
@@ -233,7 +233,7 @@ func TestDeadLetterStreamIsArchivedWithItsSource(t *testing.T) {
 	srv, store := redistest.Start(t), openArchiveFile(t)
 	writer := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
-		Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},
+		Streams: []runtime.StreamConfig{{Name: streamName, Archive: store, Durability: runtime.Batch(10_000)}},
 	})
 	appendAndArchive(t, writer.Stream(streamName), 1, "x")
 	drainAll(t, startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil))

@@ -33,12 +33,12 @@ func TestLaggingGroupWithoutArchiveOrWriterContinues(t *testing.T) {
 func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openArchiveFile(t)
-	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(2)})
+	writer, log := startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(2)})
 	appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
 	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
 	awaitDegraded(t, consumer, "is waiting for archived records")
-	startWithStream(t, srv, runtime.StreamConfig{Archive: store})
+	startWithStream(t, srv, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	wait.For(t, "all are handled, and the consumer is ready", func() bool {
 		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5
 	})
@@ -46,7 +46,7 @@ func TestLaggingGroupIsDegradedUntilArchiverStarts(t *testing.T) {
 
 func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000)}
 	writer, log := startWithStream(t, srv, stream)
 	appendAndArchive(t, log, 1, "good")
 	stop(t, writer)
@@ -81,7 +81,7 @@ func TestTrimmedUnarchivedPendingEntryIsReported(t *testing.T) {
 func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
+	rt, log := startWithStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
 	appendAndArchive(t, log, 0, "")                                                                              // recovers the stream

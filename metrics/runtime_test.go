@@ -270,7 +270,7 @@ func TestScrapeDuringOutageDoesNotBlockOrLoseSeries(t *testing.T) {
 	release := sync.OnceFunc(func() { close(store.released) })
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:     runtime.Redis{URL: redis.URL()},
-		Streams:   []runtime.StreamConfig{{Name: "cm/feed", Archive: store}},
+		Streams:   []runtime.StreamConfig{{Name: "cm/feed", Archive: store, Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{Stream: "cm/feed", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return nil }}},
 	})
 	if err != nil {

@@ -103,7 +103,7 @@ func TestTrimArchivesFirstInWhicheverProcess(t *testing.T) {
 func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, rt, writer := startWithStream(t, StreamConfig{Archive: store})
+	srv, rt, writer := startWithStream(t, StreamConfig{Archive: store, Durability: Batch(10_000)})
 	if err := writer.WaitArchived(wait.Context(t), appendMany(t, writer, 3)[2]); err != nil {
 		t.Fatal(err)
 	}
@@ -359,7 +359,7 @@ func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]StreamConfig{
 		"live":     {},
-		"archived": {Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(8)},
+		"archived": {Archive: archivetest.NewMemory(), Durability: Batch(10_000), Retention: evtlog.KeepLast(8)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, log := startWithStream(t, s)

@@ -230,7 +230,7 @@ func wantArchivedAtStop(t *testing.T, rt *Runtime, store archive.Archive) {
 
 func TestStopArchivesTheRest(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]Durability{"default": 0, "commit": Commit, "window": Batch(1000)} {
+	for name, durability := range map[string]Durability{"commit": Commit, "batch": Batch(1000)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory(), Durability: durability}
@@ -248,7 +248,7 @@ func TestStopArchivesTheRest(t *testing.T) {
 func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := startWithStream(t, StreamConfig{Archive: store})
+	_, rt, log := startWithStream(t, StreamConfig{Archive: store, Durability: Batch(10_000)})
 	makeUnavailable(store)
 	id := appendOne(t, log)
 	var archiveErr *archiver.ArchiveError
@@ -260,7 +260,7 @@ func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, writer, log := startWithStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(15)})
+	srv, writer, log := startWithStream(t, StreamConfig{Archive: store, Durability: Batch(10_000), Retention: evtlog.KeepLast(15)})
 	ids := appendSized(t, log, 20, 1)
 	if err := errors.Join(log.ArchiveAndTrim(t.Context()), writer.Stop(t.Context())); err != nil {
 		t.Fatal(err)
@@ -280,7 +280,7 @@ func TestReadsFromRedisWhileTheArchiveIsUnavailable(t *testing.T) {
 
 func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	t.Parallel()
-	archived := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory()}
+	archived := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory(), Durability: Batch(10_000)}
 	srv, writer, log := startWithStream(t, archived)
 	ids := appendSized(t, log, 3, 1)
 	if err := writer.Stop(t.Context()); err != nil {

@@ -268,7 +268,7 @@ func TestLargeLagIsNotFetched(t *testing.T) {
 func TestLagSurvivesTrimAndArchiveOutage(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, _, log := startWithStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(10)})
+	_, _, log := startWithStream(t, StreamConfig{Archive: store, Durability: Batch(10_000), Retention: evtlog.KeepLast(10)})
 	newGroup(t, log)
 	_, err := log.AppendBatch(t.Context(), make([][]evtlog.Field, 12_500)...)
 	if err := errors.Join(err, log.ArchiveAndTrim(t.Context())); err != nil {

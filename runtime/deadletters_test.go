@@ -170,7 +170,7 @@ func TestRetriedRecordKeepsItsFields(t *testing.T) {
 // A server's backup relies on this call to include the newest dead letters.
 func TestArchiveAndTrimCoversTheDeadLetterStreamOfAWriter(t *testing.T) {
 	t.Parallel()
-	_, rt, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	_, rt, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Batch(10_000)})
 	addDeadLetter(t, rt, appendOne(t, log))
 	if err := log.Dead().ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestRetryAllDoesNotKeepAllDeadLettersInMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	_, _, log := startWithStream(t, StreamConfig{Archive: archivetest.NewMemory(), Durability: Batch(10_000)})
 	g, value := newGroup(t, log), evtlog.F("v", strings.Repeat("x", 1_000_000))
 	must(log.dead().startWriter(t.Context()))
 	const letters = 7

@@ -56,7 +56,7 @@ func TestExpireIsRefusedWhereverTheOldRecordIs(t *testing.T) {
 	wantRefusal := func(where string, store *archivetest.Memory) {
 		rt, err := fixture.StartForTest(wait.Context(t), fixture.Process{
 			Redis: runtime.Redis{URL: srv.URL()}, Logger: slog.New(slog.DiscardHandler),
-			Streams: []runtime.StreamConfig{{Name: expiring, Archive: store, Expire: time.Hour}},
+			Streams: []runtime.StreamConfig{{Name: expiring, Archive: store, Durability: runtime.Batch(10_000), Expire: time.Hour}},
 		})
 		if err == nil {
 			rt.Stop(wait.Context(t))

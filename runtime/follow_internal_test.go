@@ -107,7 +107,7 @@ func TestFollowAcceptsCursorOfFreshAppend(t *testing.T) {
 func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := startWithStream(t, StreamConfig{Retention: evtlog.KeepLast(1), Archive: store})
+	_, rt, log := startWithStream(t, StreamConfig{Retention: evtlog.KeepLast(1), Archive: store, Durability: Batch(10_000)})
 	appendSized(t, log, 2, 1) // only the archive has the first one
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)

@@ -97,7 +97,7 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 	open := func(cfg runtime.StreamConfig) *runtime.Stream {
 		return start(t, fixture.Process{Redis: redis, Streams: []runtime.StreamConfig{cfg}}).Stream(cfg.Name)
 	}
-	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Archive: archivetest.NewMemory()})
+	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)})
 	appendN(t, log, 3)
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)

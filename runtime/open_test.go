@@ -84,7 +84,7 @@ func openAndClose(t *testing.T, streams int) {
 			for i := range streams / workers {
 				cfg := runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%d-%d", w, i)), Retention: evtlog.KeepLast(10)}
 				if w%2 == 0 {
-					cfg.Archive = store
+					cfg.Archive, cfg.Durability = store, runtime.Batch(10_000)
 				}
 				if err := useOnce(wait.Context(t), rt, cfg, i%2 == 0); err != nil {
 					t.Error(err)

@@ -84,7 +84,7 @@ func (s *Stream) checkWithoutArchive(ctx context.Context) error {
 	case stored.Archive == "":
 		return nil
 	case stored.Commit && s.role == writerRole:
-		return configError("Archive", "nil", "the stream has Commit durability, so its writers need the archive; configure the archive, or append through a process that has it")
+		return configError("Archive", "nil", "the stream has Commit durability, so its writers need the archive; configure the archive, open the stream with ReadOnly and ExternalArchive, or change the stream to batch durability")
 	case !s.cfg.ExternalArchive:
 		return configError("Archive", "nil", "another process archives the stream; configure the same archive, or set ExternalArchive (external_archive in the server configuration)")
 	case stored.Window != own.Window && s.role == writerRole:

@@ -579,7 +579,7 @@ func defaultLog(t *testing.T, handler evtlog.Handler) (string, error) {
 	log.SetOutput(&out)
 	rt := start(t, fixture.Process{
 		Redis:     runtime.Redis{URL: redistest.Start(t, "--appendonly", "yes").URL()},
-		Streams:   []runtime.StreamConfig{{Name: "q/s", Archive: archivetest.NewMemory()}},
+		Streams:   []runtime.StreamConfig{{Name: "q/s", Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: handler}},
 	})
 	_, err := rt.Stream("q/s").Append(t.Context(), evtlog.F("n", "1"))

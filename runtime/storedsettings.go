@@ -15,8 +15,8 @@ import (
 // writer that is configured differently. With the in-process Redis, where there is only one writer,
 // Open replaces the stored settings instead.
 type Settings struct {
-	// Commit is true for [Commit] durability. Otherwise each writer may use the default or any [Batch].
-	Commit bool
+	// Batch is true for [Batch] durability, for which each writer chooses its own size, and false for [Commit].
+	Batch bool
 	// IdempotencyWindow is the value of [StreamConfig.IdempotencyWindow].
 	IdempotencyWindow time.Duration
 	// Expire is the value of [StreamConfig.Expire]. No writer deletes a younger record, and with zero, no
@@ -39,8 +39,11 @@ func (a Admin) Settings(ctx context.Context) (Settings, error) {
 			return Settings{}, fmt.Errorf("cannot read the expiry of %s: %w", a.stream.name, err)
 		}
 	}
-	return Settings{Commit: stored.Commit, IdempotencyWindow: stored.Window, Expire: expiry.Expire}, nil
+	return Settings{Batch: isBatch(stored), IdempotencyWindow: stored.Window, Expire: expiry.Expire}, nil
 }
+
+// isBatch reports whether a writer has stored [Batch] durability. Every writer stores a window.
+func isBatch(stored redislog.Settings) bool { return stored.Window != 0 && !stored.Commit }
 
 // ChangeSettings replaces the stream's stored settings, and creates the stream if necessary. A zero
 // IdempotencyWindow means the default of five minutes. A new or shorter Expire lets the next writer
@@ -66,7 +69,7 @@ func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 	if err := checkExpire(to.Expire, true); err != nil {
 		return err
 	}
-	next := redislog.Settings{Commit: to.Commit, Window: cmp.Or(to.IdempotencyWindow, defaultIdempotencyWindow)}
+	next := redislog.Settings{Commit: !to.Batch, Window: cmp.Or(to.IdempotencyWindow, defaultIdempotencyWindow)}
 	if err := s.recovery.ChangeSettings(ctx, next); err != nil {
 		return fmt.Errorf("cannot change the settings of %s: %w", s.name, err)
 	}
@@ -99,10 +102,16 @@ func (rt *Runtime) OpenAsStored(ctx context.Context, cfg StreamConfig) (*Stream,
 	if err != nil {
 		return nil, fmt.Errorf("cannot open %s: %w", cfg.Name, err)
 	}
-	return rt.Open(ctx, cfg.withStored(stored))
+	return rt.Open(ctx, rt.withStored(cfg, stored))
 }
 
-func (s StreamConfig) withStored(stored redislog.Settings) StreamConfig {
+// storedBatchSize is the size that a stream with stored [Batch] durability is opened with. The
+// application's own size is not stored.
+const storedBatchSize = 10_000
+
+// withStored returns s with the stored settings. With the in-process Redis, appends always wait for the
+// archive, because that Redis may end with the caller.
+func (rt *Runtime) withStored(s StreamConfig, stored redislog.Settings) StreamConfig {
 	if s.Archive == nil && stored.Archive != "" {
 		s.ExternalArchive = true
 	}
@@ -110,8 +119,8 @@ func (s StreamConfig) withStored(stored redislog.Settings) StreamConfig {
 		return s
 	}
 	s.IdempotencyWindow = stored.Window
-	if stored.Commit && s.Archive != nil { // without the archive, Open explains why it rejects the writer
-		s.Durability = Commit
+	if isBatch(stored) && s.Archive != nil && !rt.inProcess() {
+		s.Durability = Batch(storedBatchSize)
 	}
 	return s
 }

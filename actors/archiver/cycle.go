@@ -37,9 +37,6 @@ type worker struct {
 	// appended. inSync is false if the worker must call sync before it uses state.
 	state  redislog.State
 	inSync bool
-	// deferredCycles counts the cycles that have put off archiving because fewer than Config.Batch
-	// records were waiting.
-	deferredCycles int
 	// cycle tracks the work since the last complete trim.
 	cycle cycleState
 	// skipsRetention is true if the current cycle does not trim for retention, although it may still trim
@@ -100,7 +97,7 @@ func (w *worker) tick(ctx context.Context) error {
 	if err := w.trimFinder.Outcome(); err != nil {
 		return err
 	}
-	if w.deferredCycles > 0 || w.cycle.hasBacklog || w.skipsRetention {
+	if w.cycle.hasBacklog || w.skipsRetention {
 		return activity.ErrUnfinished
 	}
 	return nil
@@ -140,7 +137,7 @@ func (w *worker) standbyStatus(ctx context.Context) error {
 }
 
 // runCycle recovers if necessary, archives up to about maxCycleBytes, and trims. If goal is
-// not zero, runCycle ignores Config.Batch and continues until goal is archived.
+// not zero, runCycle continues until goal is archived.
 func (w *worker) runCycle(ctx context.Context, goal evtid.ID) error {
 	err := w.cycleUntilDone(ctx, goal)
 	if err != nil {
@@ -159,7 +156,7 @@ func (w *worker) cycleUntilDone(ctx context.Context, goal evtid.ID) error {
 	}
 	w.skipsRetention = delayed && goal.IsZero()
 	for {
-		more, err := w.tryCycle(ctx, !goal.IsZero())
+		more, err := w.tryCycle(ctx)
 		if errors.Is(err, errRestartCycle) {
 			continue
 		}
@@ -175,13 +172,13 @@ func (w *worker) cycleUntilDone(ctx context.Context, goal evtid.ID) error {
 
 // tryCycle runs each step of a cycle once. more is true if further archived records may be due for
 // trimming.
-func (w *worker) tryCycle(ctx context.Context, force bool) (more bool, err error) {
+func (w *worker) tryCycle(ctx context.Context) (more bool, err error) {
 	before := w.state.Published
 	if err := w.sync(ctx); err != nil {
 		return false, err
 	}
 	if !w.state.Ready() { // the stream does not exist
-		w.cycle, w.deferredCycles, w.trimFinder.Held = cycleState{}, 0, nil
+		w.cycle, w.trimFinder.Held = cycleState{}, nil
 		return false, nil
 	}
 	through, more, err := w.findTrimPoint(ctx)
@@ -189,7 +186,7 @@ func (w *worker) tryCycle(ctx context.Context, force bool) (more bool, err error
 		return false, err
 	}
 	through = evtid.Later(through, w.takeEviction())
-	if err := w.archive(ctx, force || w.state.Published.Less(through)); err != nil {
+	if err := w.archive(ctx); err != nil {
 		return false, err
 	}
 	if w.state.Published != before {

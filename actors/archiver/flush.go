@@ -82,7 +82,7 @@ func (w *worker) archiveRest(ctx context.Context, goal evtid.ID) error {
 	}
 	for more := true; more; more = w.cycle.hasBacklog && w.state.Published.Less(goal) {
 		w.cycle = cycleState{}
-		if err := w.archive(ctx, true); err != nil {
+		if err := w.archive(ctx); err != nil {
 			return err
 		}
 	}

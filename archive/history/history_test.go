@@ -426,7 +426,7 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 		"does not contain them":          empty,
 		"belongs to a different archive": must(New(s.local, Config{Bucket: other.cfg.Bucket})),
 	} {
-		_, err := s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a})
+		_, err := s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, Durability: runtime.Batch(10_000)})
 		if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), text) {
 			t.Errorf("Open returns %v, want %q", err, text)
 		}
@@ -439,7 +439,7 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 	check(s.orders.Close(s.ctx))
 
 	must(empty.Restore(s.ctx, stream)) // the operator accepts the loss
-	must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: empty}))
+	must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: empty, Durability: runtime.Batch(10_000)}))
 }
 
 func TestSecondArchiveCannotModifyObjects(t *testing.T) {

@@ -44,7 +44,7 @@ func (s *system) startRuntime() *runtime.Runtime {
 }
 
 func (s *system) openStream() {
-	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.Archive, Retention: evtlog.KeepLast(30)}))
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.Archive, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(30)}))
 }
 
 func (s *system) append(n int) {
@@ -194,7 +194,7 @@ func TestStreamWithoutQueueCanBeErasedAndDeleted(t *testing.T) {
 	s := newSystem(t)
 	const name = "Orders:v1"
 	s.redis.Do("SET", name+":count", "of another program")
-	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: name, Archive: s.Archive}))
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: name, Archive: s.Archive, Durability: runtime.Batch(10_000)}))
 	s.append(20)
 	must(s.orders.Erase(s.ctx, "k3"))
 	s.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
@@ -210,7 +210,7 @@ func TestExpiryReachesEveryTier(t *testing.T) {
 	for _, name := range []string{"with a bucket", "without"} {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t)
-			cfg := runtime.StreamConfig{Name: stream, Archive: s.Archive}
+			cfg := runtime.StreamConfig{Name: stream, Archive: s.Archive, Durability: runtime.Batch(10_000)}
 			if name == "without" {
 				cfg.Archive = s.local
 			}
@@ -229,7 +229,7 @@ func TestExpiryReachesEveryTier(t *testing.T) {
 			if n := must(operator.Admin().PreviewExpire(s.ctx, cfg.Expire)); n != 4 {
 				t.Errorf("the preview counts %d records and dead letters, want 4", n)
 			}
-			check(operator.Admin().ChangeSettings(s.ctx, runtime.Settings{Expire: cfg.Expire}))
+			check(operator.Admin().ChangeSettings(s.ctx, runtime.Settings{Batch: true, Expire: cfg.Expire}))
 			check(operator.Close(s.ctx))
 			s.orders = must(s.rt.Open(s.ctx, cfg))
 			wait.For(t, "the expiry", func() bool { return must(s.Floor(s.ctx, stream+".dead")).Deleted == id(2) })
@@ -377,7 +377,7 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 			check(s.orders.Close(s.ctx))
 			check(s.Upload(s.ctx, stream))
 			s.skipBucketCheck() // reopen the stream without its bucket, so that uploads stop
-			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.KeepLast(30)}))
+			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(30)}))
 			s.append(30 + trimmed)
 			check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.orders.Close(s.ctx)))
 

@@ -24,7 +24,7 @@ func (s *system) coldKeys() {
 	for n := 1; n <= 160; n++ {
 		s.redis.Do("XADD", evtlog.StreamName(stream).Key(), id(n).Entry(), "key", fmt.Sprint("k", n), "data", "{}")
 	}
-	writer := must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.Keep{Last: 1, Exact: true}}))
+	writer := must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}}))
 	check(writer.ArchiveAndTrim(s.ctx))
 	check(writer.Close(s.ctx))
 	check(s.moveToBucket(evtid.Max))
@@ -52,12 +52,16 @@ func (a *unavailableAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (
 // skipBucketCheck lets streams open although their bucket is wrong, as they do during an outage.
 func (s *system) skipBucketCheck() {
 	unavailable := &unavailableAtOpen{Archive: archivetest.NewMemory()}
-	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: unavailable})).Close(s.ctx))
+	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: unavailable, Durability: runtime.Batch(10_000)})).Close(s.ctx))
 }
 
 func (s *system) openUnchecked(a archive.Archive) {
 	s.skipBucketCheck()
-	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ExternalArchive: a == nil}))
+	cfg := runtime.StreamConfig{Name: stream, Archive: a, ExternalArchive: a == nil}
+	if a != nil {
+		cfg.Durability = runtime.Batch(10_000)
+	}
+	s.orders = must(s.rt.Open(s.ctx, cfg))
 }
 
 // Every way of reading must fail for a record that the process cannot reach. It must not report a

@@ -164,7 +164,7 @@ func newForeignStream(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) fo
 	srv := redistest.Start(t, "--appendonly", "yes")
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
-		Streams: []runtime.StreamConfig{{Name: name, Archive: archivetest.NewMemory(), Retention: keep}},
+		Streams: []runtime.StreamConfig{{Name: name, Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), Retention: keep}},
 	})
 	if err != nil {
 		t.Fatal(err)

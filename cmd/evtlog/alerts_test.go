@@ -119,7 +119,7 @@ func deployWithMetrics(t *testing.T) *deployment {
 	d.startNodes()
 	config := d.write("serve.yaml", fmt.Sprintf(`
 redis: {url: %q}
-streams: [{name: shop/orders}]
+streams: [{name: shop/orders, durability: batch:10000}]
 consumers:
   - {stream: shop/orders, group: mail, push: %[2]q, max_deliveries: -1}
   - {stream: shop/orders, group: paused, push: %[2]q, max_deliveries: -1}

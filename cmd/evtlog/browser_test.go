@@ -311,7 +311,7 @@ func newOldFeed(t *testing.T, n int) oldFeed {
 	check(store.Append(t.Context(), "cm/feed", evtid.ID{}, records))
 	rt, err := runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: f.redis}})
 	check(nil, err)
-	feed := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: store})
+	feed := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: store, Durability: runtime.Batch(10_000)})
 	check(nil, feed.ArchiveAndTrim(t.Context())) // the first cycle finds Redis behind the archive, and would move the group back
 	check(feed.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("event", "scored")}}, 22)...))
 	evtlogtest.Consume(t, feed.Group("mail"), func(context.Context, evtlog.Delivery) error { return evtlog.Dead("no address") }, runtime.ConsumerConfig{Start: evtlog.FromNew})

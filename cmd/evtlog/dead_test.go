@@ -112,7 +112,7 @@ func archivedDeadLetters(t *testing.T, srv *redistest.Server) string {
 		t.Fatal(err)
 	}
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store, Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
 	})
 	if err != nil {
@@ -159,7 +159,7 @@ func TestDeadRetryWaitsOncePerBatch(t *testing.T) {
 	noError(t, err)
 	defer store.Close()
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
-		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store, Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
 	})
 	noError(t, err)

@@ -162,7 +162,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 		if err := errors.Join(fileErr, err); err != nil {
 			t.Fatal(err)
 		}
-		s, _ := rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/feed", Archive: v, Retention: evtlog.KeepLast(10)})
+		s, _ := rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/feed", Archive: v, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(10)})
 		for range n {
 			id, _ := s.Append(t.Context(), evtlog.F("event", "hello"))
 			ids = append(ids, id.String())

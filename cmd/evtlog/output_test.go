@@ -139,7 +139,7 @@ func fillStream(t *testing.T, redis *redistest.Server, node string) {
 	defer store.Close()
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: redis.URL()},
-		Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
+		Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store, Durability: runtime.Batch(10_000)}},
 		Consumers: []fixture.Consumer{{
 			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{MaxDeliveries: 1},
 			Handler: func(context.Context, evtlog.Delivery) error { return errors.New("declined") },

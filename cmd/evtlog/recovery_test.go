@@ -59,13 +59,14 @@ func wantSettings(t *testing.T, durability string, window time.Duration, flags .
 func TestStreamConfigure(t *testing.T) {
 	t.Parallel()
 	dir, url := t.TempDir(), redistest.Start(t).URL()
-	mustRunWriter(t, dir, url, runtime.StreamConfig{IdempotencyWindow: time.Hour})
+	mustRunWriter(t, dir, url, runtime.StreamConfig{Durability: rarely, IdempotencyWindow: time.Hour})
 	wantExit(t, exitOK, "", "1", "append", "q/s", "--redis", url)
+	wantExit(t, exitOK, "", "1", "append", "q/s", "--redis", url, "--data", dir)
 	next := runtime.StreamConfig{Durability: runtime.Commit, IdempotencyWindow: 24 * time.Hour}
 	if err := runWriter(t, dir, url, next); !errors.As(err, new(*evtlog.ConfigError)) {
 		t.Fatalf("a writer with other settings got %v", err)
 	}
-	wantSettings(t, "default", time.Hour, "--redis", url)
+	wantSettings(t, "batch", time.Hour, "--redis", url)
 	wantExit(t, exitUsage, "--archive", "", "stream", "configure", "q/s", "--redis", url, "--durability", "commit")
 	wantExit(t, exitUsage, "unknown --durability", "", "stream", "configure", "q/s", "--redis", url, "--durability", "fast")
 	wantExit(t, exitNotFound, "q/misspelt", "", "stream", "configure", "q/misspelt", "--redis", url, "--data", dir, "--durability", "commit")
@@ -75,8 +76,8 @@ func TestStreamConfigure(t *testing.T) {
 	wantExit(t, exitUsage, "--server or --data", "1", "append", "q/s", "--redis", url)
 	wantExit(t, exitOK, "", "1", "append", "q/s", "--redis", url, "--data", dir)
 	mustRunWriter(t, dir, url, next)
-	if ids := wantExit(t, exitOK, "", "", "replay", "q/s", "--redis", url, "-o", "id"); len(strings.Fields(ids)) != 4 {
-		t.Errorf("want 4 records:\n%s", ids)
+	if ids := wantExit(t, exitOK, "", "", "replay", "q/s", "--redis", url, "-o", "id"); len(strings.Fields(ids)) != 5 {
+		t.Errorf("want 5 records:\n%s", ids)
 	}
 }
 
@@ -124,7 +125,7 @@ func TestAppendLeavesTheSettingsToTheProgram(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantExit(t, exitOK, "", "2", "append", "q/s", "--data", dir)
-		wantSettings(t, "default", time.Hour, "--data", dir)
+		wantSettings(t, "batch", time.Hour, "--data", dir)
 	}
 }
 
@@ -136,13 +137,13 @@ func TestSettingsSurviveABackupAndAMoveToRedis(t *testing.T) {
 	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", backup)
 	wantExit(t, exitOK, "", "", "restore", "--from", backup, "--data", restored, "--redis", url, "--yes")
 	wantSettings(t, "commit", time.Hour, "--data", restored, "--redis", url)
-	if err := runWriter(t, restored, url, runtime.StreamConfig{IdempotencyWindow: time.Hour}); !errors.As(err, new(*evtlog.ConfigError)) {
+	if err := runWriter(t, restored, url, runtime.StreamConfig{Durability: rarely, IdempotencyWindow: time.Hour}); !errors.As(err, new(*evtlog.ConfigError)) {
 		t.Errorf("a writer that would silently give up Commit got %v", err)
 	}
-	mustRunWriter(t, restored, url, runtime.StreamConfig{Durability: runtime.Commit, IdempotencyWindow: time.Hour})
+	mustRunWriter(t, restored, url, runtime.StreamConfig{IdempotencyWindow: time.Hour})
 
-	wantSettings(t, "default", time.Hour, "--data", dir, "--durability", "default")
-	mustRunWriter(t, dir, redistest.Start(t).URL(), runtime.StreamConfig{IdempotencyWindow: time.Hour})
+	wantSettings(t, "batch", time.Hour, "--data", dir, "--durability", "batch")
+	mustRunWriter(t, dir, redistest.Start(t).URL(), runtime.StreamConfig{Durability: rarely, IdempotencyWindow: time.Hour})
 }
 
 func TestDoctorExplainsAWaitingStreamWithoutChangingIt(t *testing.T) {

@@ -80,8 +80,8 @@ func (f *serveFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.health, "health", "", "`address` for health checks and metrics, or \"off\" (default 127.0.0.1:4438)")
 	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of records per STREAM to keep in Redis (default: all, or at most 1000 in the in-process Redis)")
 	cmd.Flags().DurationVar(&f.keepFor, "keep-for", 0, "how long to keep the records of each STREAM in Redis, such as 2h or 7d")
-	cmd.Flags().StringVar(&f.durability, "durability", "", "durability `mode` of each STREAM: commit acknowledges an append once it is archived, and batch:N archives N records at a time "+
-		"(default: commit with the in-process Redis, otherwise archive once a second)")
+	cmd.Flags().StringVar(&f.durability, "durability", "", "durability `mode` of each STREAM: commit (the default with an archive) acknowledges an append once it is archived, "+
+		"and batch:N acknowledges first and archives after N records or one second")
 }
 
 // loadServeConfig reads the file and the environment, and applies the flags.

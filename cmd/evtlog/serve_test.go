@@ -236,7 +236,7 @@ func TestCommandsThroughServer(t *testing.T) {
 // the stream's URL, and a function that stops the server with SIGTERM.
 func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 	t.Helper()
-	return serveFeedWith(t, redis, "keep_last: 100000", more)
+	return serveFeedWith(t, redis, "keep_last: 100000, durability: batch:10000", more)
 }
 
 // serveFeedWith is like serveFeed, with the given settings for the stream.

@@ -169,14 +169,14 @@ shorter expiry would delete existing records. Count those records with --expire 
   evtlog stream configure shop/orders --data events --expire 90d --dry-run
 
   # With the server stopped:
-  evtlog stream configure shop/orders --data events --durability commit`,
+  evtlog stream configure shop/orders --data events --durability batch`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			configure.Stream = names.stream
 			if cmd.Flags().Changed("durability") {
-				if durability != "commit" && durability != "default" {
-					return usageError(errors.New("unknown --durability; use commit, or default (which also allows batch:N in a writer's configuration)"))
+				if durability != "commit" && durability != "batch" {
+					return usageError(errors.New("unknown --durability; use commit, or batch without a size, which each writer chooses"))
 				}
-				configure.Commit = new(durability == "commit")
+				configure.Batch = new(durability == "batch")
 			}
 			if cmd.Flags().Changed("idempotency-window") {
 				if err := checkPositive("idempotency-window", configure.IdempotencyWindow); err != nil {
@@ -197,7 +197,7 @@ shorter expiry would delete existing records. Count those records with --expire 
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	cmd.Flags().StringVar(&durability, "durability", "", "new `durability`: commit, or default (which also allows batch durability)")
+	cmd.Flags().StringVar(&durability, "durability", "", "new `durability`: commit or batch")
 	cmd.Flags().DurationVar(&configure.IdempotencyWindow, "idempotency-window", 0, "how long an idempotency key is remembered, such as 5m or 1d")
 	cmd.Flags().DurationVar(&expire, "expire", 0, "age at which records are deleted, such as 90d, or 0 for never")
 	cmd.Flags().BoolVar(&configure.DryRun, "dry-run", false, "show what would happen without changing anything")
@@ -221,10 +221,10 @@ type settingsView struct {
 func (a *app) showSettings(op operation.Configure, s operation.Configured) error {
 	v := settingsView{Stream: op.Stream, DryRun: op.DryRun}
 	if s.IdempotencyWindow != 0 {
-		v.Durability, v.IdempotencyWindow = "default", s.IdempotencyWindow.String()
+		v.Durability, v.IdempotencyWindow = "commit", s.IdempotencyWindow.String()
 	}
-	if s.Commit {
-		v.Durability = "commit"
+	if s.Batch {
+		v.Durability = "batch"
 	}
 	if s.Expire != 0 {
 		v.Expire = s.Expire.String()

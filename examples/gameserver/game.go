@@ -24,12 +24,11 @@ type game struct {
 // startGame opens the game's streams, and starts its entities and consumer groups, which run until
 // rt stops. length is the duration of a round.
 func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (*game, error) {
-	// With Commit durability, a command returns after its events are on disk. Redis keeps the
+	// A command returns after its events are on disk. Redis keeps the
 	// newest 1,000 records, and older records are read from the archive.
 	cfg := runtime.StreamConfig{
-		Name:       "codemojex/rounds",
-		Durability: runtime.Commit,
-		Retention:  evtlog.KeepLast(1000),
+		Name:      "codemojex/rounds",
+		Retention: evtlog.KeepLast(1000),
 	}
 	log, err := rt.Open(ctx, cfg)
 	if err != nil {

@@ -96,7 +96,7 @@ func withRuntime(ctx context.Context, dir string, step func(context.Context, *ru
 }
 
 func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
-	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, Durability: runtime.Commit})
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: stream})
 	if err != nil {
 		return err
 	}

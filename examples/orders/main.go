@@ -49,7 +49,7 @@ func run(ctx context.Context, dir, addr string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
-	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Commit})
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})
 	if err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func TestRetryAfterIdempotencyWindowReturnsLatestVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rt.Stop(ctx)
-	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Commit, IdempotencyWindow: time.Second})
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", IdempotencyWindow: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

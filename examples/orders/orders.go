@@ -74,8 +74,7 @@ func (s service) change(ctx context.Context, request, id string, version evtlog.
 }
 
 // save appends e if o is still the order's latest version, and returns the updated order. A retry
-// of the same request appends nothing. The stream uses Commit durability, so save returns after the
-// event is on disk.
+// of the same request appends nothing. save returns after the event is on disk.
 func (s service) save(ctx context.Context, request string, o order, e event) (order, error) {
 	record, err := evtlog.Marshal(e)
 	if err != nil {

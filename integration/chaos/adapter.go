@@ -191,11 +191,11 @@ func streamConfig(j job, stream string, store archive.Archive) runtime.StreamCon
 		cfg.Retention = evtlog.KeepLast(1_000_000)
 	}
 	switch {
-	case j.Dir != "" && j.Commit: // Commit is the default
-	case j.Commit:
-		cfg.Durability = runtime.Commit
+	case j.Commit: // the default
 	case j.Dir != "", j.ArchiveBatch > 0 && stream != privateStream:
 		cfg.Durability = runtime.Batch(j.ArchiveBatch)
+	case store != nil && !cfg.ReadOnly:
+		cfg.Durability = runtime.Batch(10_000) // archives once a second
 	}
 	return cfg
 }

@@ -80,7 +80,7 @@ func (p program) run(line, input string) string {
 func (p program) serve() (url string, stop func()) {
 	p.t.Helper()
 	address := redistest.FreeAddr(p.t)
-	config := fmt.Sprintf(`{streams: [{name: shop/orders}, {name: shop/posted}], archive: {file: shop.db},
+	config := fmt.Sprintf(`{streams: [{name: shop/orders, durability: batch:10000}, {name: shop/posted}], archive: {file: shop.db},
   http: {listen: %q, console: true}, health: {listen: "off"}}`, address)
 	if err := os.WriteFile(filepath.Join(p.dir, "serve.yaml"), []byte(config), 0o600); err != nil {
 		p.t.Fatal(err)

@@ -80,14 +80,14 @@ func (b *bank) reopenWith(d runtime.Durability) {
 	b.t.Helper()
 	ctx, admin := wait.Context(b.t), b.openReader(b.archive).Admin()
 	b.check(b.Close(ctx))
-	b.check(admin.ChangeSettings(ctx, runtime.Settings{Commit: d == runtime.Commit}))
+	b.check(admin.ChangeSettings(ctx, runtime.Settings{Batch: d != runtime.Commit}))
 	b.Stream = evtlogtest.Open(b.t, b.rt, runtime.StreamConfig{Name: payments, Durability: d})
 }
 
 func TestRunningReadersLearnOfCommit(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)
-	b.reopenWith(0)
+	b.reopenWith(runtime.Batch(10_000))
 	followers := map[*runtime.Stream]<-chan evtlog.ID{}
 	for _, store := range []archive.Archive{b.archive, nil} {
 		s := b.openReader(store)
@@ -109,7 +109,7 @@ func TestRunningReadersLearnOfCommit(t *testing.T) {
 func TestRunningConsumerLearnsOfCommit(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)
-	b.reopenWith(0)
+	b.reopenWith(runtime.Batch(10_000))
 	ids := make(chan evtlog.ID, 100)
 	c := evtlogtest.Consume(t, b.openReader(nil).Group("credit"), func(_ context.Context, d evtlog.Delivery) error {
 		ids <- d.ID
@@ -170,7 +170,7 @@ func TestLagsAndPendingListsOmitUnarchivedRecords(t *testing.T) {
 // No archiver is running, so the readers must notice that by themselves.
 func TestReadsIgnoreALateAppendBelowTheWatermark(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]runtime.Durability{"default": 0, "commit": runtime.Commit} {
+	for name, durability := range map[string]runtime.Durability{"batch": runtime.Batch(10_000), "commit": runtime.Commit} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := openBank(t)

@@ -57,7 +57,7 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 			const streams = 50 // amortizes the commands that are sent once per process
 			all := []*runtime.Stream{p.stream}
 			for i := range streams - 1 {
-				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: evtlog.KeepLast(1)})
+				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)})
 				must(t, err)
 				all = append(all, other)
 			}

@@ -91,7 +91,7 @@ func TestExpiryRemovesRecordsThatWait(t *testing.T) {
 				t.Fatal("the catch-up stream lacks the records")
 			}
 
-			cfg := runtime.StreamConfig{Name: name, Archive: w.store, Expire: day}
+			cfg := runtime.StreamConfig{Name: name, Archive: w.store, Durability: runtime.Batch(10_000), Expire: day}
 			must(t, fixture.ConfirmExpire(w.ctx, w.redis.URL(), cfg))
 			p = w.open(cfg)
 			wait.For(t, "the expiry", func() bool { return !slices.ContainsFunc(expired, w.inCatchUpStream) })

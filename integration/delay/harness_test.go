@@ -92,7 +92,7 @@ type process struct {
 
 // start starts a process that archives the stream and trims it to keep.
 func (w *testEnv) start(keep evtlog.Keep) *process {
-	return w.open(runtime.StreamConfig{Archive: w.store, Retention: keep})
+	return w.open(runtime.StreamConfig{Archive: w.store, Durability: runtime.Batch(10_000), Retention: keep})
 }
 
 func (w *testEnv) open(cfg runtime.StreamConfig) *process {

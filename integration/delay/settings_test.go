@@ -46,8 +46,8 @@ func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
 		{runtime.StreamConfig{}, -time.Second, "negative"},
 		{runtime.StreamConfig{Retention: evtlog.KeepFor(2 * day)}, day, ""},
 		{runtime.StreamConfig{Retention: evtlog.KeepLast(1)}, runtime.NoDelay, ""},
-		{runtime.StreamConfig{Archive: w.store, Expire: day}, day, "expire after 24h"},
-		{runtime.StreamConfig{Archive: w.store, Retention: evtlog.KeepFor(time.Hour), Expire: 2 * day}, day, ""},
+		{runtime.StreamConfig{Archive: w.store, Durability: runtime.Batch(10_000), Expire: day}, day, "expire after 24h"},
+		{runtime.StreamConfig{Archive: w.store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepFor(time.Hour), Expire: 2 * day}, day, ""},
 	} {
 		p := w.open(c.stream)
 		if c.text == "" {
@@ -165,7 +165,7 @@ func TestProcessWithoutTheArchiveKnowsThatALaggingGroupIsUpToDate(t *testing.T) 
 
 func TestConsumeRejectsADelayThatDeadLettersDoNotOutlast(t *testing.T) {
 	w := newTestEnv(t)
-	p := w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
+	p := w.open(runtime.StreamConfig{Archive: w.store, Durability: runtime.Batch(10_000), Expire: day})
 	p.group = p.stream.Dead().Group("g")
 	expectRejected(t, p, day, "expire after 24h")
 	p.consume(w.handler(time.Hour), time.Hour)

@@ -20,7 +20,7 @@ func TestAppendAtomicEnforcesPreconditions(t *testing.T) {
 	t.Parallel()
 	onBothServers(t, func(t *testing.T, url string) {
 		ctx := wait.Context(t)
-		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
+		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}})
 		once := func(s runtime.Log) evtlog.ID {
 			id, _, err := s.AppendAtomic(ctx, evtlog.Precondition{IfLast: &none, IdempotencyKey: "x"}, event)
 			check(t, err)

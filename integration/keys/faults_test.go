@@ -122,7 +122,7 @@ func TestIfLastHoldsAcrossDisconnectsAndTrims(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	proxy := faultproxy.Start(t, srv.Addr)
-	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 3, Exact: true}}
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 3, Exact: true}}
 	s := open(t, srv.URL(), cfg)
 	r := startRace(t, open(t, proxy.URL(), cfg), open(t, proxy.URL(), cfg))
 	// The archiver trims once a second. Inject faults until the oldest record has changed twice.
@@ -175,7 +175,7 @@ func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 	} {
 		t.Run(fault, func(t *testing.T) {
 			t.Parallel()
-			ctx, srv, cfg := wait.Context(t), redistest.Start(t), runtime.StreamConfig{Archive: archivetest.NewMemory()}
+			ctx, srv, cfg := wait.Context(t), redistest.Start(t), runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}
 			s := open(t, srv.URL(), cfg)
 			old := appendAfter(t, s.Key("a"), appendAfter(t, s.Key("a"), none))
 			srv.Do("SAVE")
@@ -195,7 +195,7 @@ func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	t.Parallel()
 	ctx, url := wait.Context(t), redistest.Start(t).URL()
-	s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
+	s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}})
 	trimmed, live := appendAfter(t, s.Key("a"), none), appendAfter(t, s.Key("b"), none)
 	check(t, s.ArchiveAndTrim(ctx))
 	without := open(t, url, runtime.StreamConfig{ExternalArchive: true})
@@ -246,7 +246,7 @@ func TestArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 		check(t, err)
 
 		original, copied := &blockEndRecorder{Archive: archivetest.NewMemory()}, &blockEndRecorder{Archive: archivetest.NewMemory()}
-		check(t, open(t, url, runtime.StreamConfig{Archive: original}).WaitArchived(ctx, last))
+		check(t, open(t, url, runtime.StreamConfig{Archive: original, Durability: runtime.Batch(10_000)}).WaitArchived(ctx, last))
 		plan, err := backup.Plan(ctx, backup.Store{Archive: copied}, backup.Store{Archive: original}, name)
 		check(t, err)
 		_, _, err = plan.Run(ctx)

@@ -37,7 +37,7 @@ import (
 // archivedIn returns a stream configuration that uses store. Idempotency keys last for an hour, so
 // that they cannot expire on a slow machine.
 func archivedIn(store archive.Archive) runtime.StreamConfig {
-	return runtime.StreamConfig{Archive: store, IdempotencyWindow: time.Hour}
+	return runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), IdempotencyWindow: time.Hour}
 }
 
 // archivedElsewhere is like archivedIn for a process without the archive.

@@ -36,7 +36,7 @@ func TestIfLastOnATrimmedKeyDoesNotReadTheArchive(t *testing.T) {
 	onBothServers(t, func(t *testing.T, url string) {
 		var reads atomic.Int64
 		store := &slowByKey{Archive: archivetest.NewMemory(), during: func(archive.Range) { reads.Add(1) }}
-		s := open(t, url, runtime.StreamConfig{Archive: store, Retention: keepOne})
+		s := open(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: keepOne})
 		ada, bob := s.Key("ada"), s.Key("bob")
 		conditional := appendAfter(t, ada, none)
 		plain := add(t, bob, 1)[0]
@@ -53,7 +53,7 @@ func TestIfLastOnATrimmedKeyDoesNotReadTheArchive(t *testing.T) {
 func TestCachedLastIDDoesNotHideANewerRecord(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: keepOne})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), Retention: keepOne})
 	for what, meanwhile := range map[string]func(){
 		"in Redis":            func() {},
 		"indexed and trimmed": func() { trimAfterIfLast(t, s) },
@@ -80,7 +80,7 @@ func TestCachedLastIDDoesNotHideANewerRecord(t *testing.T) {
 func TestCachedLastIDIsForgottenByAnErasure(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: withBucket(t), Retention: keepOne})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000), Retention: keepOne})
 	erased := appendAfter(t, s.Key("ada"), none)
 	trimAfterIfLast(t, s)
 	snapshot := withSnapshot(srv)
@@ -110,7 +110,7 @@ func TestCachedLastIDIsForgottenWhenItExpires(t *testing.T) {
 func TestCachedLastIDDoesNotCountIfAnotherClientTrimmedIt(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	archiving := runtime.StreamConfig{Archive: store, Retention: keepOne}
+	archiving := runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: keepOne}
 	initialise(t, srv.URL(), store)
 	srv.Do("SET", redislog.LeaseKey(name, "archive"), "nobody")
 	s := open(t, srv.URL(), archiving)
@@ -128,7 +128,7 @@ func TestCachedLastIDDoesNotCountIfAnotherClientTrimmedIt(t *testing.T) {
 func TestCacheOfLastIDsIsBounded(t *testing.T) {
 	t.Parallel()
 	srv, cache := redistest.Start(t), redislog.LastIDsKey(name)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory()})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)})
 	appendAfter(t, s.Key("ada"), none)
 	if ttl, _ := strconv.Atoi(srv.Do("PTTL", cache)[1:]); ttl <= 0 {
 		t.Errorf("the cache has a TTL of %d ms", ttl)
@@ -146,7 +146,7 @@ func TestCacheOfLastIDsIsEvictedWhenMemoryIsShort(t *testing.T) {
 	t.Parallel()
 	redistest.Needs(t, redistest.MemoryLimit)
 	srv, cache := redistest.Start(t), redislog.LastIDsKey(name)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory()})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)})
 	srv.Do("CONFIG", "SET", "maxmemory", "32mb")
 	appendAfter(t, s.Key("ada"), none)
 	if srv.Do("PERSIST", cache) != ":1" { // the cache must not disappear by expiring
@@ -163,7 +163,7 @@ func TestAppendsToOtherKeysDoNotStarveIfLast(t *testing.T) {
 	ctx, stop := context.WithCancel(wait.Context(t))
 	store := &slowByKey{Archive: archivetest.NewMemory(), during: func(archive.Range) { _ = supervise.Wait(ctx, 1500*time.Millisecond) }}
 	srv := redistest.Start(t)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(100)})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(100)})
 	last := put(t, s, "ada")
 	add(t, s, 1000)
 	check(t, s.ArchiveAndTrim(ctx))

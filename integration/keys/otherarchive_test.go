@@ -38,7 +38,7 @@ type archiveAhead struct {
 // initialise creates the stream, which stores the archive's identity in Redis and in the archive.
 func initialise(t *testing.T, url string, store archive.Archive) {
 	t.Helper()
-	s := open(t, url, runtime.StreamConfig{Archive: store})
+	s := open(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	check(t, s.Admin().Create(wait.Context(t)))
 	check(t, s.Close(wait.Context(t)))
 }

@@ -118,7 +118,7 @@ func TestLastPassesAStoredGap(t *testing.T) {
 	last, err := store.Append(ctx, name, none, archivetest.Keyed("a", 1, 3))
 	check(t, err)
 	check(t, store.Drop(ctx, name, archive.Floor{Lost: []archive.Span{{First: last.Next(), Last: archivetest.ID(9)}}}))
-	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store})
+	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	wantError(t, s.WaitArchived(ctx, archivetest.ID(9)), evtlog.ErrNotArchived)
 	wantConflict(t, s, archivetest.ID(9), last)
 	appendAfter(t, s.Key("a"), last)
@@ -129,7 +129,7 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
 	check(t, err)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	appendAfter(t, s.Key("ada"), none)
 	appendAfter(t, s.Key("bob"), none)
 	_, err = s.Erase(ctx, "ada")
@@ -144,8 +144,8 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	}
 }
 
-// The batch never fills, so the archiver would wait ten seconds for each record unless WaitArchived
-// wakes it. Twenty such waits would exceed the test's deadline.
+// The batch never fills, so the archiver would wait a second for each record unless WaitArchived
+// wakes it. So many such waits would exceed the test's deadline.
 func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 	t.Parallel()
 	onBothServers(t, func(t *testing.T, url string) {
@@ -153,7 +153,7 @@ func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 		waiter := open(t, url, runtime.StreamConfig{Archive: store, ReadOnly: true})
 		s := open(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(1000)})
 		var id evtlog.ID
-		for range 20 {
+		for range 150 {
 			id = add(t, s, 1)[0]
 			check(t, waiter.WaitArchived(ctx, id))
 			if w, _ := store.Watermark(ctx, name); w != id {

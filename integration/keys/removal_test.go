@@ -47,6 +47,9 @@ func newShop(t *testing.T, stream evtlog.StreamName) *shop {
 // open opens the stream in a new runtime, as another process would.
 func (s *shop) open(cfg runtime.StreamConfig) *runtime.Stream {
 	cfg.Archive = s.store
+	if !cfg.ReadOnly {
+		cfg.Durability = runtime.Batch(10_000)
+	}
 	rt, err := fixture.StartForTest(s.ctx, fixture.Process{
 		Redis: runtime.Redis{URL: s.redis.URL()}, Logger: slog.New(slog.DiscardHandler),
 		Streams: []runtime.StreamConfig{cfg}, Observer: s.observe,
@@ -106,7 +109,7 @@ func (s *shop) erase() {
 // confirmExpire returns the configuration of a writer that may delete records after a day.
 func (s *shop) confirmExpire() runtime.StreamConfig {
 	s.t.Helper()
-	cfg := runtime.StreamConfig{Name: s.Name(), Archive: s.store, Expire: 24 * time.Hour}
+	cfg := runtime.StreamConfig{Name: s.Name(), Archive: s.store, Durability: runtime.Batch(10_000), Expire: 24 * time.Hour}
 	check(s.t, fixture.ConfirmExpire(s.ctx, s.redis.URL(), cfg))
 	return cfg
 }

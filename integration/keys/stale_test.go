@@ -283,10 +283,10 @@ func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
 func TestFollowersDoNotReturnExpiredRecords(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	reached, after := p.buffer(srv, p.Stream)
 	reached(put(t, p.Stream, "ada"))
-	cfg := runtime.StreamConfig{Name: name, Archive: store, Expire: time.Second}
+	cfg := runtime.StreamConfig{Name: name, Archive: store, Durability: runtime.Batch(10_000), Expire: time.Second}
 	check(t, fixture.ConfirmExpire(ctx, srv.URL(), cfg))
 	open(t, srv.URL(), cfg)
 	wait.For(t, "a follower gets a gap", func() bool {
@@ -321,7 +321,7 @@ func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
 		t.Run(loss, func(t *testing.T) {
 			t.Parallel()
 			ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-			writer := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
+			writer := open(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 			p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
 			reached, first := p.buffer(srv, writer)
 			if snapshot {
@@ -391,7 +391,7 @@ func TestLaggingGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
 	t.Parallel()
 	ctx, store := wait.Context(t), &pausedRead{Archive: withBucket(t), reached: make(chan struct{}), resume: make(chan struct{})}
 	url := redistest.Start(t).URL()
-	p := serve(t, url, runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	p := serve(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}})
 	p.consume("late")
 	id := put(t, p.Stream, "ada")
 	store.after.Store(&id)
@@ -464,7 +464,7 @@ func TestEraseReachesARunningRetryOfTheRecord(t *testing.T) {
 func TestRetryOfAnAppendThatAnotherClientTrimmedIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
-	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}})
 	without := open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true})
 	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
 		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, []evtlog.Field{evtlog.F("data", "1")})
@@ -540,7 +540,7 @@ func (s *slowByKey) Read(ctx context.Context, stream evtlog.StreamName, r archiv
 // coldKey returns a key whose last record was trimmed from Redis. overtake appends unrelated
 // records and trims all earlier ones.
 func coldKey(t *testing.T, store *slowByKey) (key *runtime.Key, last evtlog.ID, overtake func()) {
-	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.Keep{Last: 1, Exact: true}})
 	overtake = func() {
 		add(t, s, 3)
 		check(t, s.ArchiveAndTrim(wait.Context(t)))
@@ -629,7 +629,7 @@ func restartWithoutLoss(t *testing.T, srv *redistest.Server) {
 func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
-	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}
 	writer := open(t, srv.URL(), cfg)
 	kept := put(t, writer, "ada")
 	check(t, writer.ArchiveAndTrim(ctx))
@@ -664,21 +664,21 @@ func TestProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
 func TestFollowerDoesNotTakeAnErasureForALoss(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), withBucket(t)
-	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	f := startFollowing(t, s)
 	f.want(put(t, s, "bob"))
 	f.want(put(t, s, "ada"))
 	_, err := s.Erase(wait.Context(t), "ada")
 	check(t, err)
 	restartWithoutLoss(t, srv)
-	f.want(put(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "bob"))
+	f.want(put(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}), "bob"))
 }
 
 // The records of other keys leave Redis after the follower's process has seen them.
 func TestFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
-	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}
 	writer := open(t, srv.URL(), cfg)
 	p := serve(t, srv.URL(), runtime.StreamConfig{ReadOnly: true, ExternalArchive: true})
 	reached, _ := p.buffer(srv, writer)
@@ -701,7 +701,7 @@ func TestNewConnectionIsNotTakenForARestart(t *testing.T) {
 		addr, _, _ := strings.Cut(strings.TrimPrefix(url, "redis://"), "/")
 		proxy := faultproxy.Start(t, addr)
 		store := &countingWatermarks{Archive: archivetest.NewMemory()}
-		writer := open(t, url, runtime.StreamConfig{Archive: store.Archive})
+		writer := open(t, url, runtime.StreamConfig{Archive: store.Archive, Durability: runtime.Batch(10_000)})
 		put(t, writer, "ada")
 		check(t, writer.Close(ctx))
 		s := open(t, proxy.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})

@@ -38,7 +38,7 @@ func createAndClose(t *testing.T, url string, cfg runtime.StreamConfig) {
 func TestWindowStartsWhenTheRecordIsArchived(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), IdempotencyWindow: 10 * time.Millisecond}
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000), IdempotencyWindow: 10 * time.Millisecond}
 	createAndClose(t, srv.URL(), cfg)
 	writer := open(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true, IdempotencyWindow: cfg.IdempotencyWindow})
 	id := plain.first(t, writer, "payment")

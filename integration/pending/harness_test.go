@@ -68,8 +68,12 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// open opens the stream in a new runtime. A writer uses Batch unless cfg sets a durability.
 func (w *testEnv) open(cfg runtime.StreamConfig) *runtime.Stream {
 	cfg.Name, cfg.Archive = name, w.store
+	if !cfg.ReadOnly && cfg.Durability == 0 {
+		cfg.Durability = runtime.Batch(10_000)
+	}
 	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
 		Redis: runtime.Redis{URL: w.redis.URL()}, Streams: []runtime.StreamConfig{cfg}, Logger: slog.New(slog.DiscardHandler),
 	})

@@ -155,7 +155,7 @@ func TestStopFailsIfItLosesThePositions(t *testing.T) {
 	}, volatileHost{})
 	must(t, err)
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name})
+	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name, Durability: runtime.Batch(10_000)})
 	must(t, err)
 	p := &process{testEnv: w, rt: rt, stream: stream}
 	finishOnly(p, p.group(), plain, nil, p.add(1))

@@ -97,7 +97,7 @@ func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
 	const streams = 50 // amortizes the commands that are sent once per process
 	useWithGroups(p, p.stream)
 	for i := range streams - 1 {
-		other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: p.archive})
+		other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: p.archive, Durability: runtime.Batch(10_000)})
 		must(t, err)
 		useWithGroups(p, other)
 	}

@@ -107,6 +107,9 @@ func (w *testEnv) startWith(a *faultyArchive, readOnly bool) *process {
 	if a != nil {
 		cfg.Archive = a
 	}
+	if !readOnly {
+		cfg.Durability = runtime.Batch(10_000)
+	}
 	p := w.open(cfg)
 	p.archive = a
 	return p

@@ -24,7 +24,9 @@ func TestGroupsAreRestoredFromANodeAboveABucket(t *testing.T) {
 	t.Cleanup(func() { must(t, nodes.Close()) })
 	w.store, err = history.New(nodes, history.Config{Bucket: bucket})
 	must(t, err)
-	start := func() *process { return w.open(runtime.StreamConfig{Name: name, Archive: w.store}) }
+	start := func() *process {
+		return w.open(runtime.StreamConfig{Name: name, Archive: w.store, Durability: runtime.Batch(10_000)})
+	}
 
 	p := start()
 	ids := p.add(20)
@@ -64,7 +66,7 @@ func TestErasedPendingRecordIsNotRestored(t *testing.T) {
 	if n, err := p.stream.Erase(w.ctx, "1"); n != 1 || err != nil {
 		t.Fatalf("Erase = %d, %v", n, err)
 	}
-	w.open(runtime.StreamConfig{Name: name, Archive: w.store}).expect(plain)
+	w.open(runtime.StreamConfig{Name: name, Archive: w.store, Durability: runtime.Batch(10_000)}).expect(plain)
 }
 
 func TestGroupsAreRestoredInARedisCluster(t *testing.T) {

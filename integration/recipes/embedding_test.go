@@ -127,9 +127,8 @@ func appendToCluster(ctx context.Context, redisURL string, addresses []string, b
 	defer rt.Stop(ctx)
 
 	orders, err := rt.Open(ctx, runtime.StreamConfig{
-		Name:       "shop/orders",
-		Durability: runtime.Commit,
-		Retention:  evtlog.KeepFor(time.Hour),
+		Name:      "shop/orders",
+		Retention: evtlog.KeepFor(time.Hour),
 	})
 	if err != nil {
 		return err

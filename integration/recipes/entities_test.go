@@ -83,7 +83,7 @@ func Example_entitiesCart() {
 	}
 	defer rt.Stop(ctx)
 
-	stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/carts", Durability: runtime.Commit})
+	stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/carts"})
 	if err != nil {
 		log.Fatal(err)
 	}

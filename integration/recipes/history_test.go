@@ -34,7 +34,7 @@ func TestHistoryUploadsToBucket(t *testing.T) {
 	}
 	defer rt.Stop(context.Background())
 
-	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Commit})
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})
 	if err != nil {
 		t.Fatal(err)
 	}

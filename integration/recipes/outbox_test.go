@@ -70,7 +70,7 @@ func (s *shop) start() (*runtime.Runtime, *runtime.Stream) { return s.startWith(
 func (s *shop) startWith(store archive.Archive) (*runtime.Runtime, *runtime.Stream) {
 	rt := must(runtime.Start(wait.Context(s.t), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Archive: store}))
 	s.t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	return rt, must(rt.Open(wait.Context(s.t), runtime.StreamConfig{Name: "shop/orders"}))
+	return rt, must(rt.Open(wait.Context(s.t), runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Batch(10_000)}))
 }
 
 // startRelay starts a process that runs the relay.

@@ -116,7 +116,7 @@ func transfers(accounts *entity.Entities[Account, AccountEvent]) evtlog.Handler 
 
 func Example_sagasTransfer() {
 	withRuntime(func(ctx context.Context, rt *runtime.Runtime) error {
-		stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "bank/accounts", Durability: runtime.Commit})
+		stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "bank/accounts"})
 		if err != nil {
 			return err
 		}

@@ -20,9 +20,8 @@ import (
 // appendCommittedOrder stands for the part of a program that stays the same in docs/operate/scaling.md.
 func appendCommittedOrder(ctx context.Context, rt *runtime.Runtime) error {
 	orders, err := rt.Open(ctx, runtime.StreamConfig{
-		Name:       "shop/orders",
-		Retention:  evtlog.KeepFor(time.Hour),
-		Durability: runtime.Commit,
+		Name:      "shop/orders",
+		Retention: evtlog.KeepFor(time.Hour),
 	})
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func TestRedeliverySendsOneReceipt(t *testing.T) {
 func TestCheckoutSendsAReceipt(t *testing.T) {
 	rt := evtlogtest.Start(t, runtime.Config{})
 	stream := evtlogtest.Open(t, rt, runtime.StreamConfig{
-		Name: "shop/carts", Durability: runtime.Commit, Archive: evtlogtest.NewArchive(),
+		Name: "shop/carts", Archive: evtlogtest.NewArchive(),
 	})
 	carts := evtlogtest.Entities(t, stream, cartConfig)
 	sent := receiptMailer{}

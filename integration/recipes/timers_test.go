@@ -72,7 +72,7 @@ var invoiceConfig = entity.Config[Invoice, InvoiceEvent]{
 
 func Example_timersReminder() {
 	withRuntime(func(ctx context.Context, rt *runtime.Runtime) error {
-		stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/invoices", Durability: runtime.Commit})
+		stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/invoices"})
 		if err != nil {
 			return err
 		}

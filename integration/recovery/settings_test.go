@@ -76,7 +76,7 @@ func TestOpenRejectsOtherSettings(t *testing.T) {
 	expect("Archive", runtime.StreamConfig{ReadOnly: true})
 	expect("Archive", runtime.StreamConfig{ExternalArchive: true})
 	for range 2 { // the second time, only the archive knows the settings
-		expect("Durability", runtime.StreamConfig{Archive: store})
+		expect("Durability", runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 		expect("IdempotencyWindow", runtime.StreamConfig{Archive: store, Durability: runtime.Commit, IdempotencyWindow: time.Hour})
 		server.Do("FLUSHALL")
 	}
@@ -162,7 +162,7 @@ func TestReconcileWithAnEmptyArchiveKeepsCommit(t *testing.T) {
 	_, err := p.Last(wait.Context(t))
 	check(t, err)
 	server.Do("FLUSHALL")
-	err = startRuntime(t, runtime.Redis{URL: server.URL()}).open(runtime.StreamConfig{Archive: p.Admin().Archive()})
+	err = startRuntime(t, runtime.Redis{URL: server.URL()}).open(runtime.StreamConfig{Archive: p.Admin().Archive(), Durability: runtime.Batch(10_000)})
 	if !errors.As(err, new(*recovery.SettingsError)) {
 		t.Errorf("Open without Commit returned %v, want an error about the settings", err)
 	}

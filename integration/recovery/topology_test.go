@@ -130,7 +130,7 @@ func TestWithoutCommitUndoneAppendsAreReported(t *testing.T) {
 	server := redistest.Start(t)
 	store := &lateArchive{Archive: evtlogtest.NewArchive()}
 	store.slow.Store(true)
-	p := start(t, server.URL(), runtime.StreamConfig{Archive: store})
+	p := start(t, server.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	p.pay("payment")
 	store.awaitDelayed(t)
 	server.Do("FLUSHALL")
@@ -164,7 +164,7 @@ func TestHarmlessEventsDiscardNothing(t *testing.T) {
 			t.Parallel()
 			url, event := prepare(t)
 			store := &lateArchive{Archive: evtlogtest.NewArchive()}
-			p := start(t, url, runtime.StreamConfig{Archive: store})
+			p := start(t, url, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 			p.consume()
 			first := p.pay("first")
 			check(t, p.ArchiveAndTrim(wait.Context(t)))

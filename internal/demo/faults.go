@@ -294,7 +294,7 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 	}
 	d.pauseForReader(2 * time.Second)
 	err := d.awaitBots(ctx, "all groups continue", func() bool { return d.checker.totals().Handled > n })
-	return fmt.Sprintf("All %s survived, and the groups continued. With Commit, an append is acknowledged only once it is archived.", records(int64(n))), err
+	return fmt.Sprintf("All %s survived, and the groups continued. An append is acknowledged only once it is archived.", records(int64(n))), err
 }
 
 // gate dials this process's connections to Redis, so that it can simulate a network outage.

@@ -17,7 +17,6 @@
 //
 // To share streams with other processes, set Redis.URL to your own Redis. The directory remembers that
 // server, and later rejects an empty URL, because the server may hold records that are not archived yet.
-// Existing streams keep their durability, so open them with runtime.Commit from then on.
 //
 // A program that imports only package runtime links neither the in-process Redis nor Parquet.
 // See docs/develop/embedding.md for a guide.

@@ -16,7 +16,8 @@ import (
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
-// startWithBatch opens a stream whose batches are so large that a test's records stay unarchived.
+// startWithBatch opens a stream whose batches are so large that a test's records stay unarchived
+// for about a second.
 func startWithBatch(t *testing.T, dir string, cfg runtime.Config, store archive.Archive) (*runtime.Runtime, *runtime.Stream) {
 	t.Helper()
 	rt, err := embedded.Start(wait.Context(t), dir, cfg)

@@ -173,7 +173,7 @@ func TestRestartReplaysOnlyTheEventsAfterTheSnapshot(t *testing.T) {
 	}
 }
 
-// countAndCrash runs in a child process. It kills the process after a snapshot, long before the
+// countAndCrash runs in a child process. It kills the process after a snapshot, before the
 // batch would normally be archived.
 func countAndCrash(dir string) {
 	must := func(err error) {
@@ -267,7 +267,7 @@ func TestExpiryRemovesSnapshotsInAProgramWithoutEntities(t *testing.T) {
 	_, rt := startDirectory(t, dir, datadir.Serve)
 	s, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, ReadOnly: true})
 	check(t, err)
-	check(t, s.Admin().ChangeSettings(wait.Context(t), runtime.Settings{Commit: true, Expire: time.Second}))
+	check(t, s.Admin().ChangeSettings(wait.Context(t), runtime.Settings{Expire: time.Second}))
 	check(t, s.Close(wait.Context(t)))
 	_, err = rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, Expire: time.Second})
 	check(t, err)

@@ -200,7 +200,7 @@ func TestOnlyCallsWithEventsInAnAppendAreUncertain(t *testing.T) {
 
 func TestRetryOfErasedRequestReturnsErrNotArchived(t *testing.T) {
 	t.Parallel()
-	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: withBucket(t)}, config{})
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
 	p.wantWritten("ada", "r1", deposit(1))
 	_, err := p.stream.Erase(wait.Context(t), "ada")
 	check(t, err)

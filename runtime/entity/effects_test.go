@@ -80,8 +80,8 @@ func (p *process) creditAll(deliveries ...evtlog.Delivery) {
 
 func TestDoForIdentifiesAnEffectByKeyStreamRecordAndName(t *testing.T) {
 	t.Parallel()
-	p := onTestClock(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive()}, config{})
-	p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive()})
+	p := onTestClock(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}, config{})
+	p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)})
 	older, d := evtlogtest.Delivery(paymentsName), evtlogtest.Delivery(paymentsName)
 	otherGroup, otherStream := d, d
 	otherGroup.Group = "renamed"
@@ -135,8 +135,8 @@ func TestDoForAppliesEveryPaymentInAnyOrder(t *testing.T) {
 
 func TestDoForAppliesOnlyMissingEffectsAfterARetryOrASeek(t *testing.T) {
 	t.Parallel()
-	p := onTestClock(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), IdempotencyWindow: time.Millisecond}, config{MaxActive: 1})
-	payments := p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive()})
+	p := onTestClock(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), IdempotencyWindow: time.Millisecond}, config{MaxActive: 1})
+	payments := p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)})
 	paid := pay(t, payments, 10)
 	var repaired atomic.Bool
 	group := payments.Group("credit")
@@ -283,8 +283,8 @@ func TestDoForAppliesNoEffectOfALostCause(t *testing.T) {
 func TestDoForAppliesNoEffectOfARetriedDeadLetterWhoseOriginalIsLost(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), newLosingArchive(paymentsName)
-	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store}, config{})
-	payments := p.openPayments(runtime.StreamConfig{Archive: store})
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}, config{})
+	payments := p.openPayments(runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	group, lost := payments.Group("credit"), pay(t, payments, 1)[0]
 	var repaired atomic.Bool
 	evtlogtest.Consume(t, group, func(ctx context.Context, d evtlog.Delivery) error {
@@ -321,7 +321,7 @@ func TestDoForAppliesNoEffectOfARetriedDeadLetterWhoseOriginalIsLost(t *testing.
 func TestDoForDoesNotDecideBeforeTheCauseIsArchived(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
-	d := pay(t, p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive()}), 1)[0]
+	d := pay(t, p.openPayments(runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}), 1)[0]
 	d.ID = d.ID.Prev() // the archive passes this ID without a record, as it does after a loss
 	wantError(t, p.credit(wait.Context(t), d), evtlog.ErrNotArchived)
 	p.wantBalance("ada", 0)
@@ -330,7 +330,7 @@ func TestDoForDoesNotDecideBeforeTheCauseIsArchived(t *testing.T) {
 func TestDoForFailsIfRedisLosesTheEffect(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), newLosingArchive(streamName)
-	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store}, config{})
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}, config{})
 	d := evtlogtest.Delivery(streamName)
 	result := p.startCredit(d)
 	store.wipe(t, srv)
@@ -411,7 +411,7 @@ func TestEntityForgetsAnUndoneEffectBeforeAPlainAppend(t *testing.T) {
 
 func TestDoForRecreatesAnErasedKeyUnlessTheCommandRefuses(t *testing.T) {
 	t.Parallel()
-	p := onTestClock(t, runtime.StreamConfig{Archive: withBucket(t)}, config{})
+	p := onTestClock(t, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
 	d := evtlogtest.Delivery(streamName)
 	p.creditAll(d)
 	p.erase("ada")
@@ -425,7 +425,7 @@ func TestDoForRecreatesAnErasedKeyUnlessTheCommandRefuses(t *testing.T) {
 func TestDoForReturnsErrGapIfTheEffectMayHaveExpired(t *testing.T) {
 	t.Parallel()
 	store := evtlogtest.NewArchive()
-	p := onTestClock(t, runtime.StreamConfig{Archive: store, Expire: day}, withSnapshots)
+	p := onTestClock(t, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Expire: day}, withSnapshots)
 	payments := p.openPayments(runtime.StreamConfig{})
 	old := pay(t, payments, 1)[0]
 	p.creditAll(old)
@@ -435,7 +435,7 @@ func TestDoForReturnsErrGapIfTheEffectMayHaveExpired(t *testing.T) {
 	// Without Expire and without a replay, only the snapshot knows that records are missing.
 	p.fill("ada", snapshotEvery)
 	check(t, p.stream.Close(wait.Context(t)))
-	p = startEntities(t, p.rt, evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: streamName, Archive: store}), withSnapshots)
+	p = startEntities(t, p.rt, evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: streamName, Archive: store, Durability: runtime.Batch(10_000)}), withSnapshots)
 	p.wantRebuild("ada", snapshotEvery, 0)
 	wantError(t, p.credit(t.Context(), old), evtlog.ErrGap)
 	p.creditAll(pay(t, payments, 1)...)

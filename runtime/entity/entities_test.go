@@ -279,7 +279,7 @@ func TestCallCancelledBeforeAppendWritesNothing(t *testing.T) {
 
 func TestStopUnderLoadLeavesNoCallUncertain(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]runtime.Durability{"default": 0, "Commit": runtime.Commit} {
+	for name, durability := range map[string]runtime.Durability{"Batch": runtime.Batch(10_000), "Commit": runtime.Commit} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			_, p, other := twoProcesses(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: durability}, config{})

@@ -46,7 +46,7 @@ func TestKeyWithMissingFirstRecordsReturnsErrGap(t *testing.T) {
 	t.Parallel()
 	streams := map[string]func() runtime.StreamConfig{
 		"expired": func() runtime.StreamConfig {
-			return runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Expire: 10 * day}
+			return runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: 10 * day}
 		},
 		"trimmed": func() runtime.StreamConfig {
 			return runtime.StreamConfig{Retention: evtlog.Keep{For: 10 * day, Exact: true}}
@@ -147,7 +147,7 @@ func (p *process) erase(key string) {
 
 func TestAnErasedKeyIsNewInEveryProcess(t *testing.T) {
 	t.Parallel()
-	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: withBucket(t)}, config{})
+	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
 	a.do("ada", deposit(5))
 	b.wantBalance("ada", 5)
 	b.do("bob", deposit(1))
@@ -293,7 +293,7 @@ func TestCommitStateDropsAnUndoneEventBeforeAPlainAppend(t *testing.T) {
 func TestActiveKeyWorksWhileArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Expire: day}, config{})
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Expire: day}, config{})
 	p.wantWritten("ada", "r1", emit(deposited{1}, deposited{1}))
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is down") })

@@ -180,7 +180,7 @@ func (b *bells) waitForState(component string, want notice.State) {
 func TestSchedulerWakesAPassivatedEntity(t *testing.T) {
 	t.Parallel()
 	for name, stream := range map[string]runtime.StreamConfig{
-		"no archive": {}, "batches": {Archive: evtlogtest.NewArchive()}, "commit": commitTo(evtlogtest.NewArchive()),
+		"no archive": {}, "batches": {Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}, "commit": commitTo(evtlogtest.NewArchive()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -249,7 +249,7 @@ func TestSchedulerFollowsPlainAppends(t *testing.T) {
 
 func TestSchedulerFindsKeysThatWereWrittenBeforeDeadlineWasSet(t *testing.T) {
 	t.Parallel()
-	for name, stream := range map[string]runtime.StreamConfig{"no archive": {}, "archive": {Archive: evtlogtest.NewArchive()}} {
+	for name, stream := range map[string]runtime.StreamConfig{"no archive": {}, "archive": {Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := startClockedRedis(t)
@@ -302,7 +302,7 @@ func (a *refusingArchive) Append(ctx context.Context, stream evtlog.StreamName, 
 func TestSchedulerFiresAgainIfRedisLosesTheEvents(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), &refusingArchive{Archive: evtlogtest.NewArchive()}
-	rt := startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	rt := startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)})
 	b := startBells(t, rt, bellConfig{})
 	b.set("ada", bell{At: rt.Now()})
 	b.waitForRing("ada")
@@ -513,7 +513,7 @@ func TestSchedulerPassesHangingKeys(t *testing.T) {
 
 func TestDrainRunsASagaOfDeadlinesAndHandlers(t *testing.T) {
 	t.Parallel()
-	b := openBells(t, evtlogtest.Start(t, quietConfig()), runtime.StreamConfig{Archive: evtlogtest.NewArchive()}, bellConfig{})
+	b := openBells(t, evtlogtest.Start(t, quietConfig()), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}, bellConfig{})
 	relay := evtlog.Typed(func(ctx context.Context, d evtlog.Delivery, e bell) error {
 		if !e.Rang || d.Key() == "xxxx" {
 			return nil
@@ -530,7 +530,7 @@ func TestDrainRunsASagaOfDeadlinesAndHandlers(t *testing.T) {
 func TestSchedulerNeedsAccessToTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := startClockedRedis(t)
-	connectBells(t, srv, runtime.StreamConfig{Archive: evtlogtest.NewArchive()}).set("ada", bell{})
+	connectBells(t, srv, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}).set("ada", bell{})
 	rt := startRuntime(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true})
 	_, err := entity.Start(t.Context(), rt.Stream(streamName), withBells(bellConfig{}))
 	if !errors.As(err, new(*evtlog.ConfigError)) {

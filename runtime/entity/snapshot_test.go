@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -53,7 +52,7 @@ func (p *process) wantRebuild(key string, balance, events int) {
 func TestASnapshotShortensTheRebuild(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Expire: day}, withSnapshots)
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: day}, withSnapshots)
 	p.fill("ada", snapshotEvery+3)
 	p.wantRebuild("ada", snapshotEvery+3, 3)
 
@@ -130,7 +129,7 @@ func TestSnapshotSkipsLossyOrOversizedState(t *testing.T) {
 func TestEraseAndDeleteRemoveSnapshots(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: withBucket(t)}, withSnapshots)
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, withSnapshots)
 	p.fill("ada", snapshotEvery)
 	p.fill("bob", snapshotEvery)
 	p.erase("ada")
@@ -164,15 +163,15 @@ func TestASnapshotInFlightDoesNotOutliveItsRecords(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name   string
-		store  archive.Archive
+		stream runtime.StreamConfig
 		remove func(*process)
 	}{
-		{"erasure", withBucket(t), func(p *process) { p.erase("ada") }},
-		{"deletion", nil, func(p *process) { check(t, p.stream.Delete(wait.Context(t))) }},
+		{"erasure", runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, func(p *process) { p.erase("ada") }},
+		{"deletion", runtime.StreamConfig{}, func(p *process) { check(t, p.stream.Delete(wait.Context(t))) }},
 	} {
 		srv := redistest.Start(t)
-		remover := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: c.store}, config{})
-		stream := startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: c.store}).Stream(streamName)
+		remover := startProcess(t, srv.URL(), c.stream, config{})
+		stream := startRuntime(t, srv.URL(), c.stream).Stream(streamName)
 		accounts, err := entity.Start(t.Context(), stream, entity.Config[slowAccount, event]{Apply: (*slowAccount).apply, Types: eventTypes, Snapshot: "1"})
 		check(t, err)
 		remover.fill("ada", snapshotEvery)
@@ -256,7 +255,7 @@ func TestAnErasureRemovesASnapshotFromTheFilesOfADirectory(t *testing.T) {
 func TestEntitiesOnACluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, 3)
-	p := startProcess(t, cluster.URL(), runtime.StreamConfig{Archive: withBucket(t)}, withSnapshots)
+	p := startProcess(t, cluster.URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, withSnapshots)
 	owner, _ := cluster.Owner(t, int(keyspace.Slot(snapshotKey("ada"))))
 	for _, key := range []string{"ada", "{bob}"} {
 		p.fill(key, snapshotEvery)

@@ -31,7 +31,7 @@ func wantView(t *testing.T, view *entity.View[int], want int) {
 
 func TestViewIncludesTheCommandsOfEveryProcessOnce(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]runtime.Durability{"default": 0, "Commit": runtime.Commit} {
+	for name, durability := range map[string]runtime.Durability{"Batch": runtime.Batch(10_000), "Commit": runtime.Commit} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: durability}, config{})
@@ -65,7 +65,7 @@ func TestViewIncludesTheCommandsOfEveryProcessOnce(t *testing.T) {
 
 func TestViewForgetsAnErasedKey(t *testing.T) {
 	t.Parallel()
-	p := onTestClock(t, runtime.StreamConfig{Archive: withBucket(t)}, config{})
+	p := onTestClock(t, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
 	total := p.totalDeposits()
 	p.do("bob", deposit(1))
 	p.do("ada", deposit(10))
@@ -82,7 +82,7 @@ func TestViewForgetsAnErasedKey(t *testing.T) {
 func TestViewForgetsOldRecords(t *testing.T) {
 	t.Parallel()
 	for name, stream := range map[string]runtime.StreamConfig{
-		"expired": {Archive: evtlogtest.NewArchive(), Expire: 10 * day},
+		"expired": {Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: 10 * day},
 		"trimmed": {Retention: evtlog.Keep{For: 10 * day, Exact: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestViewForgetsRecordsThatRedisLost(t *testing.T) {
 func TestViewForgetsUndoneEvents(t *testing.T) {
 	t.Parallel()
 	store := &heldArchive{Archive: evtlogtest.NewArchive()}
-	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store}, config{})
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}, config{})
 	total := p.totalDeposits()
 	first := p.appendPlain("ada")
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
@@ -152,7 +152,7 @@ func TestCommitViewHidesUnarchivedEvents(t *testing.T) {
 func TestViewFailsWhileItsRecordsAreUnreachable(t *testing.T) {
 	t.Parallel()
 	store, errDown := archivetest.NewMemory(), errors.New("the archive is down")
-	p := onTestClock(t, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)}, config{})
+	p := onTestClock(t, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Retention: evtlog.KeepLast(1)}, config{})
 	total := p.totalDeposits()
 	p.fill("ada", 300)
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))

@@ -60,18 +60,18 @@ func (e *SettingsError) Error() string { return e.Unwrap().Error() }
 // Unwrap returns an [*evtlog.ConfigError] that names the field.
 func (e *SettingsError) Unwrap() error {
 	field, own, stored := "IdempotencyWindow", e.Own.Window.String(), e.Stored.Window.String()
-	if e.Stored.Commit != e.Own.Commit {
-		field, own, stored = "Durability", durabilityName(e.Own), durabilityName(e.Stored)
+	adopt, flag := "use the stored window", "--idempotency-window"
+	switch {
+	case e.Own.Commit && !e.Stored.Commit:
+		field, own, stored = "Durability", "commit", "batch"
+		adopt, flag = "set Durability to runtime.Batch(k) (batch:N in a server) instead of the default", "--durability"
+	case e.Stored.Commit && !e.Own.Commit:
+		field, own, stored = "Durability", "batch", "commit"
+		adopt, flag = "open the stream with its archive and the default durability", "--durability"
 	}
 	return &evtlog.ConfigError{Field: field, Value: own, Reason: fmt.Sprintf(
-		"the stored setting of %s is %q, and all writers must agree; use the stored setting, or change it with evtlog stream configure or Admin.ChangeSettings", e.Stream, stored)}
-}
-
-func durabilityName(s redislog.Settings) string {
-	if s.Commit {
-		return "commit"
-	}
-	return "default or batch"
+		"the stored setting of %s is %q, and all writers must agree; %s, or change the stored setting with evtlog stream configure %s %s %s or Admin.ChangeSettings",
+		e.Stream, stored, adopt, e.Stream, flag, own)}
 }
 
 // IsMismatch reports whether err is a [*WrongArchiveError] or a [*SettingsError], which last until an

@@ -59,7 +59,7 @@ func (p *procedure) reportUndone(undone redislog.Undone) {
 	}
 	p.cfg.Observer.Emit(notice.Lost{
 		Stream: p.stream, After: undone.After, To: undone.To, Uncertain: true,
-		Reason: fmt.Sprintf("the unarchived records of atomic appends in this range (%d in all) were rolled back, because their preconditions may have been checked against incomplete data; append them again, and use Commit durability to prevent this", undone.Records),
+		Reason: fmt.Sprintf("the unarchived records of atomic appends in this range (%d in all) were rolled back, because their preconditions may have been checked against incomplete data; append them again, and use commit durability instead of batch to prevent this", undone.Records),
 	})
 }
 

@@ -102,7 +102,7 @@ func (s *Checker) evictionErr() error {
 	if s.evictionPolicy == "" {
 		return nil
 	}
-	return &evtlog.ConfigError{Field: "Durability", Value: "commit", Reason: "Redis has maxmemory-policy " + s.evictionPolicy + ", which can evict idempotency keys, so a retry could be stored twice; set maxmemory-policy noeviction"}
+	return &evtlog.ConfigError{Field: "Durability", Value: "commit", Reason: "Redis has maxmemory-policy " + s.evictionPolicy + ", which can evict idempotency keys, so a retry could be stored twice; set maxmemory-policy noeviction, or accept that risk with batch durability"}
 }
 
 // settingsChanged returns a notice for each warning that has appeared or disappeared between two

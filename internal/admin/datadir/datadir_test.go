@@ -101,7 +101,7 @@ func TestUnreadableSettingsAreRejected(t *testing.T) {
 func TestInProcessDefaults(t *testing.T) {
 	t.Parallel()
 	type stream = runtime.StreamConfig
-	defaults := stream{Retention: evtlog.KeepLast(1000), Durability: runtime.Commit}
+	defaults := stream{Retention: evtlog.KeepLast(1000)}
 	for _, c := range []struct{ given, want stream }{
 		{stream{}, defaults},
 		{stream{ReadOnly: true}, stream{ReadOnly: true}},

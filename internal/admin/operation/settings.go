@@ -13,8 +13,8 @@ import (
 // [runtime.Admin.ChangeSettings].
 type Configure struct {
 	Stream evtlog.StreamName
-	// A nil Commit, a nil Expire or a zero IdempotencyWindow leaves that setting unchanged.
-	Commit            *bool
+	// A nil Batch, a nil Expire or a zero IdempotencyWindow leaves that setting unchanged.
+	Batch             *bool
 	Expire            *time.Duration
 	IdempotencyWindow time.Duration
 	DryRun            bool
@@ -30,7 +30,7 @@ type Configured struct {
 }
 
 func (op Configure) onlyShows() bool {
-	return op.Commit == nil && op.Expire == nil && op.IdempotencyWindow == 0
+	return op.Batch == nil && op.Expire == nil && op.IdempotencyWindow == 0
 }
 
 // Needs implements [Request].
@@ -89,8 +89,8 @@ func (op Configure) plan(ctx context.Context, admin runtime.Admin) (Configured, 
 	}
 	result := Configured{Settings: settings, HasArchive: admin.Archive() != nil}
 	result.IdempotencyWindow = cmp.Or(op.IdempotencyWindow, settings.IdempotencyWindow)
-	if op.Commit != nil {
-		result.Commit = *op.Commit
+	if op.Batch != nil {
+		result.Batch = *op.Batch
 	}
 	if op.Expire != nil {
 		result.Expire = *op.Expire

@@ -57,7 +57,7 @@ type Stream struct {
 	// By default all records stay, except that the in-process Redis keeps at most 1,000.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
-	// Durability determines how soon records are archived, and whether an append waits for that. It needs an archive.
+	// Durability determines whether an append waits for the archive: commit (the default) or batch:N. It needs an archive.
 	Durability Durability `yaml:"durability"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
 	Expire timearg.Duration `yaml:"expire"`

@@ -52,7 +52,7 @@ func TestDocumentedRedisACLIsSufficient(t *testing.T) {
 	}
 	var log bytes.Buffer
 	s, err := Start(t.Context(), Config{
-		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "shop/orders", KeepLast: 1}, {Name: "orders", KeepLast: 1}},
+		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "shop/orders", KeepLast: 1}, {Name: "orders", KeepLast: 1, Durability: 10_000}},
 		Archive: Archive{File: newArchiveFile(t)}, HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"}, StopTimeout: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {

@@ -74,7 +74,7 @@ func (c Config) describeStreams(b *columnWriter) {
 		if c.Archive.configured() && !stream.ReadOnly {
 			b.add("", "%s", stream.Durability.describe())
 		}
-		if c.inProcess() && !stream.ReadOnly && !stream.Durability.waitsForArchive() {
+		if c.inProcess() && stream.Durability.isBatch() {
 			b.add("warning", "a crash loses acknowledged records of %s that are not yet archived", stream.Name)
 		}
 		if isPattern(stream.Name) && !stream.ReadOnly {
@@ -100,7 +100,6 @@ func (c Config) effective(stream Stream) Stream {
 	cfg := datadir.InProcessDefaults(stream.config(nil))
 	stream.KeepLast = cfg.Retention.Last
 	stream.KeepFor = timearg.Duration(cfg.Retention.For)
-	stream.Durability = Durability(cfg.Durability)
 	return stream
 }
 
@@ -208,10 +207,10 @@ func (s *Server) describeRedis(b *columnWriter) {
 	}
 }
 
-// describeSurvival returns the guarantee of commit durability if every stream has that setting, and otherwise the weaker one.
+// describeSurvival returns the guarantee of commit durability if the server writes every stream with it, and otherwise the weaker one.
 func (s *Server) describeSurvival(weaker string) string {
 	for _, stream := range s.cfg.Streams {
-		if !s.cfg.effective(stream).Durability.waitsForArchive() {
+		if stream.ReadOnly || stream.ExternalArchive || stream.Durability.isBatch() {
 			return weaker
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Durability is a [runtime.Durability] that is written as "commit" or "batch:N". The zero value is the
-// default: commit with the in-process Redis, and otherwise archiving once a second.
+// Durability is a [runtime.Durability] that is written as "commit" or "batch:N". The zero value means
+// commit if the server has an archive.
 type Durability runtime.Durability
 
 // UnmarshalText implements encoding.TextUnmarshaler. The error does not quote the text, which may be a misplaced secret.
@@ -28,14 +28,12 @@ func (d *Durability) UnmarshalText(text []byte) error {
 	return nil
 }
 
-func (d Durability) waitsForArchive() bool { return runtime.Durability(d) == runtime.Commit }
+func (d Durability) isBatch() bool { return d > 0 }
 
+// describe explains the durability of a stream that the server archives.
 func (d Durability) describe() string {
-	switch {
-	case d.waitsForArchive():
-		return "durability commit: an append is acknowledged once it is archived"
-	case d == 0:
-		return "default durability: an append is acknowledged once it is in Redis, and archived about a second later"
+	if d.isBatch() {
+		return fmt.Sprintf("durability batch:%d: an append is acknowledged once it is in Redis, and archived within about a second", d)
 	}
-	return fmt.Sprintf("durability batch:%d: an append is acknowledged once it is in Redis, and archived with its batch", d)
+	return "durability commit: an append is acknowledged once it is archived"
 }

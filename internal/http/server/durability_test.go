@@ -21,7 +21,7 @@ func configWithStreams(t *testing.T, redis, streams string) Config {
 
 func TestCommitDurabilityArchivesBeforeTheReply(t *testing.T) {
 	t.Parallel()
-	s := start(t, configWithStreams(t, redistest.Start(t).URL(), "[{name: a/*, durability: commit}]"))
+	s := start(t, configWithStreams(t, redistest.Start(t).URL(), "[{name: a/*}]"))
 	for range 3 {
 		res, err := http.Post(s.URL()+"/a/b", "application/json", strings.NewReader("1"))
 		if err != nil {
@@ -47,8 +47,8 @@ func TestCheckAndBannerStateTheDurability(t *testing.T) {
 	}{
 		{"", "[{name: a/b}]", "durability commit", true},
 		{"", "[{name: a/b}, {name: a/c, durability: batch:50}]", "durability batch:50", false},
-		{external, "[{name: b/b, durability: commit}]", "durability commit", true},
-		{external, "[{name: c/b, durability: commit}, {name: c/c}]", "default durability", false},
+		{external, "[{name: b/b}]", "durability commit", true},
+		{external, "[{name: c/b, durability: commit}, {name: c/c, durability: batch:50}]", "durability batch:50", false},
 		{external, "[{name: d/b, durability: commit}, {name: d/c, read_only: true}]", "durability commit", false},
 	} {
 		cfg := configWithStreams(t, c.redis, c.streams)

@@ -135,7 +135,7 @@ paths:
           schema: {type: string, minLength: 1}
         - name: wait
           in: query
-          description: Respond only after the records are archived. A stream with commit durability, the default with the in-process Redis, always waits.
+          description: Respond only after the records are archived. A stream with commit durability, the default, always waits.
           schema: {type: string, enum: [archive]}
         - name: records
           in: query

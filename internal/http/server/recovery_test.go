@@ -16,7 +16,7 @@ import (
 func TestServerWithExternalArchiveWaitsForRecovery(t *testing.T) {
 	t.Parallel()
 	redis := redistest.Start(t)
-	archiving := configWithStreams(t, redis.URL(), "[{name: a/b}]")
+	archiving := configWithStreams(t, redis.URL(), "[{name: a/b, durability: batch:10000}]")
 	withoutArchive := func(streams string) Config {
 		cfg := configWithStreams(t, redis.URL(), streams)
 		cfg.Data, cfg.HTTP.Listen, cfg.Health.Listen = "", "127.0.0.1:0", "127.0.0.1:0"

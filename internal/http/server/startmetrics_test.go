@@ -13,7 +13,7 @@ func TestMetricsIncludeALossDuringTheStart(t *testing.T) {
 	t.Parallel()
 	const name = evtlog.StreamName("a/b")
 	redis := redistest.Start(t)
-	cfg := Config{Redis: Redis{URL: redis.URL()}, Archive: Archive{File: newArchiveFile(t)}, Streams: []Stream{{Name: name}}}
+	cfg := Config{Redis: Redis{URL: redis.URL()}, Archive: Archive{File: newArchiveFile(t)}, Streams: []Stream{{Name: name, Durability: 10_000}}}
 	s := start(t, cfg)
 	if _, err := s.rt.Stream(name).Append(t.Context(), evtlog.F("n", "1")); err != nil {
 		t.Fatal(err)

@@ -93,10 +93,10 @@ func (j job) durability() runtime.Durability {
 	switch {
 	case j.Commit:
 		return runtime.Commit
-	case j.Dir != "": // the default would be Commit
+	case j.Dir != "":
 		return runtime.Batch(20)
 	}
-	return 0
+	return runtime.Batch(10_000) // archives once a second
 }
 
 func (w *worker) startRuntime(ctx context.Context) (_ *runtime.Runtime, err error) {
