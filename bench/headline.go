@@ -39,6 +39,7 @@ divided by the other figure, so a higher ratio favours evtlog for throughput, an
 	},
 	{
 		intro: `**With your own Redis, or as a server.** The events are GitHub webhook payloads of about 2 kB, with 10,000 keys.
+In the rows that sync every second, evtlog opts out of its guarantee with Batch durability.
 
 | Workload | Sync to disk | evtlog | NATS JetStream | Ratio (range) |`,
 		rows: []headlineRow{
