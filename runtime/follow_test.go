@@ -247,10 +247,9 @@ func TestFollowResumesAfterRedisRestart(t *testing.T) {
 func TestFollowIgnoresTrimOfReceivedRecords(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	writer := start(t, fixture.Process{
-		Redis:   runtime.Redis{URL: srv.URL()},
-		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.KeepLast(1), Durability: runtime.Batch(1000), Archive: archivetest.NewMemory()}},
-	})
+	archived := runtime.StreamConfig{Name: "q/s", Retention: evtlog.KeepLast(1), Durability: runtime.Batch(1000), Archive: archivetest.NewMemory()}
+	archiver := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
+	writer := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ExternalArchive: true}}})
 	reader := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx := testContext(t)
 	log := writer.Stream("q/s")
@@ -264,7 +263,12 @@ func TestFollowIgnoresTrimOfReceivedRecords(t *testing.T) {
 		if seen == 5 {
 			break
 		}
-		if err := log.ArchiveAndTrim(ctx); err != nil { // archives what was yielded, and no more
+		// The archiver runs only here, so that it archives what was yielded, and no more.
+		s, err := archiver.Open(ctx, archived)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(s.ArchiveAndTrim(ctx), s.Close(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		appendN(t, log, 1)
