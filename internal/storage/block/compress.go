@@ -51,6 +51,15 @@ var (
 	})
 )
 
+// Compress converts the results of [EncodePlain] into exactly those of [Encode].
+func Compress(plain []Block) []Block {
+	blocks := make([]Block, len(plain))
+	for i, b := range plain {
+		blocks[i] = b.compress(b.Data[b.headerSize():])
+	}
+	return blocks
+}
+
 // compress returns the block with the encoded records in body as its content. The records are
 // stored uncompressed unless compression saves space.
 func (b Block) compress(body []byte) Block {

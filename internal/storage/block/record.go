@@ -182,7 +182,7 @@ func SelectEach(blocks []Block, r archive.Range) iter.Seq2[Block, error] {
 	return func(yield func(Block, error) bool) {
 		for batch := range slices.Chunk(blocks, selectBatchSize) {
 			selectEach := selectSequentially
-			if r.Key != "" && storedBytes(batch) >= minParallelBytes {
+			if r.Key != "" && Size(batch) >= minParallelBytes {
 				selectEach = selectInParallel
 			}
 			if !selectEach(batch, r, yield) {
@@ -216,7 +216,8 @@ func selectInParallel(blocks []Block, r archive.Range, yield func(Block, error) 
 	return true
 }
 
-func storedBytes(blocks []Block) (n int) {
+// Size returns the total size of the encoded blocks.
+func Size(blocks []Block) (n int) {
 	for _, b := range blocks {
 		n += len(b.Data)
 	}
