@@ -275,10 +275,13 @@ func archiveSizes(dir string, large bool) ([]int, error) {
 // then range reads at scattered positions.
 func growAndMeasure(ctx context.Context, e *env, store *filestore.Store, stream evtlog.StreamName, have, size int) (write, window Point, err error) {
 	const last = 9_000
-	if err := extendArchive(ctx, store, stream, have, size-last, 1000); err != nil {
+	extend := func(from, to int) error {
+		return errors.Join(extendArchive(ctx, store, stream, from, to, 1000), store.Checkpoint())
+	}
+	if err := extend(have, size-last); err != nil {
 		return write, window, err
 	}
-	s, err := e.measure(last, func() error { return extendArchive(ctx, store, stream, size-last, size, 1000) })
+	s, err := e.measure(last, func() error { return extend(size-last, size) })
 	if err != nil {
 		return write, window, err
 	}

@@ -1,10 +1,14 @@
-// Package archivefile stores an [archive.Archive] in a single local file, which one process at a
+// Package archivefile stores an [archive.Archive] in a local file, which one process at a
 // time can open for writing. To share an archive between processes, use package archive/replica.
 //
 // When Append returns nil, the records have been synced to disk. A rejected append changes nothing.
 // If the disk is full, the error wraps evtlog.ErrNoSpace, and the file is unchanged too. Appends
 // leave up to 32 MiB of the disk free, so that records can still be deleted. If the file is deleted or
 // replaced while it is open, appends fail, but its records remain readable until Close.
+//
+// Small appends are first stored in a write-ahead log of 4 MiB, whose name is that of the file followed by
+// "-wal". Close removes the log. After a crash, keep the two files together, because the archive cannot be
+// opened without its log.
 //
 // Every read verifies checksums, and a hash chain covers all records. Corruption is reported as an
 // error that wraps [archive.ErrCorrupt], and never appears as wrong data or as a missing stream or
@@ -57,8 +61,8 @@ func Create(path string) (*File, error) {
 // mount would then look like a log without records. The caller must call [File.Close].
 //
 // The error wraps [fs.ErrNotExist] if the file is missing, [archive.ErrLocked] if another process has
-// the file open, and [archive.ErrCorrupt] if the file is damaged or zero bytes long. Open never
-// modifies a damaged file.
+// the file open, and [archive.ErrCorrupt] if the file is damaged or zero bytes long, or if its
+// write-ahead log is missing or belongs to another file. Open never modifies a damaged file.
 func Open(path string) (*File, error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf(`cannot open the archive file: %w; correct the path, or start a new deployment with "evtlog archive create" or archivefile.Create`, err)
@@ -97,7 +101,8 @@ func OpenReadOnly(path string) (*File, error) {
 // Streams returns a summary of every stream in the file, sorted by name.
 func (f *File) Streams() ([]archive.Stream, error) { return f.store.Streams() }
 
-// Size returns the size of the file in bytes, including space that is free for reuse.
+// Size returns the size of the file in bytes, including space that is free for reuse, but excluding the
+// write-ahead log.
 func (f *File) Size() (int64, error) {
 	info, err := os.Stat(f.store.Path())
 	if err != nil {
@@ -110,8 +115,8 @@ func (f *File) Size() (int64, error) {
 // wraps [archive.ErrCorrupt], and you should run "evtlog archive repair".
 func (f *File) Verify(ctx context.Context) (archive.Report, error) { return f.store.Verify(ctx) }
 
-// Close waits for calls in progress and closes the file. Later reads and writes fail with
-// evtlog.ErrStopped.
+// Close waits for calls in progress, moves the records in the write-ahead log to the file, and closes the
+// file. If that fails, the log remains for the next Open. Later reads and writes fail with evtlog.ErrStopped.
 func (f *File) Close() error {
 	f.stopGC()
 	f.gc.Wait()

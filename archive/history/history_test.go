@@ -502,7 +502,10 @@ func TestCompactRemovesErasedRecordThatSharedABlock(t *testing.T) {
 	defer file.Close()
 	w.Archive = w.newArchive(file)
 	w.add(1, 3)
-	inFile := func() bool { return bytes.Contains(must(os.ReadFile(path)), []byte(`{"n":1}`)) }
+	inFile := func() bool {
+		log, _ := os.ReadFile(filestore.WALPath(path))
+		return bytes.Contains(append(log, must(os.ReadFile(path))...), []byte(`{"n":1}`))
+	}
 	before := inFile()
 	must(w.Erase(w.ctx, stream, "k1"))
 	check(file.Compact(w.ctx, io.Discard))

@@ -90,7 +90,8 @@ func (a *app) repair(ctx context.Context, r *backup.Repair, target *archiveFlags
 		return err
 	}
 	err = r.File(ctx, dir.Archive())
-	if r.DryRun || !slices.ContainsFunc(r.Holes, isLost) {
+	hasLoss := r.LostWAL || slices.ContainsFunc(r.Holes, isLost)
+	if r.DryRun || !hasLoss {
 		return err
 	}
 	return errors.Join(err, dir.RemoveSnapshots()) // they may include the lost records
@@ -128,6 +129,9 @@ func (a *app) showRepair(r *backup.Repair) error {
 	}
 	for _, hole := range r.Holes {
 		rows = append(rows, [2]string{outcomeLabel(hole.Recovered, "recovered", "lost"), describeHole(hole)})
+	}
+	if r.LostWAL {
+		rows = append(rows, [2]string{"lost", "any records that only the write-ahead log contained, usually those of the last 10 seconds before the crash"})
 	}
 	view := repairedView{DryRun: r.DryRun, Damaged: append([]string{}, r.Damaged...), Ranges: append([]filestore.Hole{}, r.Holes...)}
 	err := a.printObject(view, rows)

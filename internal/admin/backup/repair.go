@@ -39,6 +39,9 @@ type Repair struct {
 	// Damaged lists the damaged files and objects, and Holes the affected records.
 	Damaged []string
 	Holes   []filestore.Hole
+	// LostWAL is true if the archive file's write-ahead log was unusable, so that any stream may have lost
+	// its newest records.
+	LostWAL bool
 }
 
 // DamagedSuffix is added, together with some random letters, to the name of a damaged original.
@@ -120,10 +123,15 @@ func (r *Repair) replaceFile(ctx context.Context, path, rebuilt string) error {
 	}
 	r.Damaged = append(r.Damaged, path)
 	r.Holes = append(r.Holes, damaged.Holes...)
+	if damaged.LostWAL {
+		r.LostWAL = true
+		r.Damaged = append(r.Damaged, filestore.WALPath(path))
+	}
 	return nil
 }
 
-// swapFiles prefers a hard link, with which a crash cannot leave path without a file.
+// swapFiles prefers a hard link, with which a crash cannot leave path without a file. It moves the
+// write-ahead log last, because a repair that is run again needs the log for as long as the old file is in place.
 func swapFiles(path, rebuilt string) error {
 	kept := keptName(path)
 	err := os.Link(path, kept)
@@ -133,7 +141,10 @@ func swapFiles(path, rebuilt string) error {
 	if err != nil {
 		return err
 	}
-	return filestore.Rename(rebuilt, path)
+	if err := filestore.Rename(rebuilt, path); err != nil {
+		return err
+	}
+	return filestore.MoveWAL(path, kept)
 }
 
 func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *filestore.Salvage) error {

@@ -4,6 +4,7 @@
 //
 //	directory.json   settings: which archive file, Redis and bucket belong together
 //	archive.db       the archive file, whose file lock protects the whole directory
+//	archive.db-wal   the archive file's write-ahead log, which a clean stop removes
 //	snapshots/       entity snapshots, if the in-process Redis is used
 //	history/         the bucket, unless the settings name another location
 //	external/        markers for streams that are stored in another archive

@@ -133,7 +133,7 @@ func (d *Directory) replaceArchive() error {
 		if len(streams) == 0 {
 			return nil
 		}
-		d.replacedArchive = d.dir.Archive() + ".replaced-" + rand.Text()[:8]
+		d.replacedArchive = d.newReplacedName()
 		err = d.file.Close()
 		d.file = nil
 		if err != nil {
@@ -152,13 +152,18 @@ func (d *Directory) replaceArchive() error {
 	return d.openFile(d.dir.Archive())
 }
 
+func (d *Directory) newReplacedName() string { return d.dir.Archive() + ".replaced-" + rand.Text()[:8] }
+
 // removeArchive frees the path of the archive file. It renames a file that contains streams, and
-// deletes only a file of zero length.
+// deletes only a file of zero length. It also renames the write-ahead log that a lost file has left.
 func (d *Directory) removeArchive() error {
-	switch {
-	case d.replacedArchive != "":
+	if d.replacedArchive != "" { // closing the file has removed its log
 		return filestore.Rename(d.dir.Archive(), d.replacedArchive)
-	case isAbsent(d.dir.Archive()):
+	}
+	if err := filestore.MoveWAL(d.dir.Archive(), d.newReplacedName()); err != nil {
+		return err
+	}
+	if isAbsent(d.dir.Archive()) {
 		return nil
 	}
 	return os.Remove(d.dir.Archive())

@@ -12,6 +12,10 @@
 // [Store.Apply] after the entries are committed. Garbage collection later deletes the entries below
 // the floors.
 //
+// A local archive commits small appends to a separate write-ahead log first (see package wal). Their
+// blocks stay in memory, in the tail, until a checkpoint turns them into entries. Every read combines
+// the tail with bbolt, so reads never need a checkpoint. Raft nodes have no write-ahead log.
+//
 // The package's invariant is that corruption is reported as an error, and is never mistaken for
 // data or for the absence of data. Entries have checksums, every row is linked to its successor
 // (see table), and bbolt's page structure is checked before the file is opened (see [CheckPages]).

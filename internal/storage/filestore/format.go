@@ -37,8 +37,9 @@ var (
 	keyCluster       = []byte("cluster") // id, checksum
 	keyMember        = []byte("member")  // id, checksum
 	keyLabel         = []byte("label")   // text, checksum
+	keyWAL           = []byte("wal")     // salt, position; exists exactly while the file depends on a write-ahead log
 
-	format = []byte("EVTVOL\x00\x07")
+	format = []byte("EVTVOL\x00\x08")
 )
 
 const (
@@ -73,6 +74,8 @@ type Entry struct {
 	// parsed is the block in Data, if this process encoded it. Reusing the block avoids
 	// decompressing Data to find its keys.
 	parsed *block.Block
+	// skipKeys is true if the writer adds the keys of the block to the key index itself.
+	skipKeys bool
 }
 
 // parseBlock returns the block in an entry for which isBlock is true.

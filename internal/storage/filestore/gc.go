@@ -59,9 +59,9 @@ type collector struct {
 	gcPosition
 }
 
-// RunGC collects garbage periodically until ctx is done, and passes errors to failed. A Raft node keeps
-// the entries of the last hour, so that another member can catch up without a snapshot after a
-// shorter outage.
+// RunGC periodically runs a checkpoint and collects garbage until ctx is done, and passes errors to failed.
+// A Raft node keeps the entries of the last hour, so that another member can catch up without a snapshot
+// after a shorter outage.
 func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 	age := cmp.Or(time.Duration(gcAge.Load()), time.Hour)
 	for {
@@ -75,7 +75,7 @@ func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 			before = endOfTime
 			store.keepBallast()
 		}
-		err := store.CollectGarbage(ctx, before)
+		err := errors.Join(store.maintainWAL(), store.CollectGarbage(ctx, before))
 		stopping := ctx.Err() != nil || errors.Is(err, evtlog.ErrStopped)
 		if err != nil && !stopping {
 			failed(fmt.Errorf("cannot reclaim space in %s: %w", store.path, err))
@@ -298,6 +298,10 @@ func (store *Store) CompactSize() (size int64, err error) {
 		size = tx.Size()
 		return p.choose(tx)
 	})
+	recent, _ := store.tail.cut()
+	for _, blocks := range recent {
+		size += int64(block.Size(blocks))
+	}
 	return size - store.freeBytes() - p.freedBytes, err
 }
 
@@ -309,6 +313,9 @@ func (store *Store) CompactSize() (size int64, err error) {
 func (store *Store) Compact(ctx context.Context, progress io.Writer) error {
 	path, err := filepath.EvalSymlinks(store.path)
 	if err != nil {
+		return err
+	}
+	if err := store.removeWAL(); err != nil {
 		return err
 	}
 	for more := true; more; {

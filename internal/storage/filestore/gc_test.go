@@ -40,6 +40,7 @@ func appendNoise(t *testing.T, store *Store, from, to int) {
 		_, err := store.Append(t.Context(), feed, id(n-1), []evtlog.Record{archivetest.Noise(strconv.Itoa(n), n, 64<<10)})
 		must(t, err)
 	}
+	must(t, store.Checkpoint())
 }
 
 func TestConformanceWithDroppedRecords(t *testing.T) {
@@ -49,7 +50,7 @@ func TestConformanceWithDroppedRecords(t *testing.T) {
 
 func TestGCDeletesOnlyObsoleteEntries(t *testing.T) {
 	t.Parallel()
-	ctx, store := t.Context(), open(t)
+	ctx, store := t.Context(), withoutWAL(open(t))
 	store.runSizes.newest = 1 // each key gets a run of its own
 	collect := func(when string, before time.Time, blocks, keys int) {
 		t.Helper()

@@ -50,14 +50,10 @@ func BenchmarkKeyedAppend(b *testing.B) {
 	for _, count := range []int{1, 32} {
 		b.Run(fmt.Sprint(count, " records"), func(b *testing.B) {
 			s := newEntityStream(b)
-			before := s.store.db.Stats()
 			b.ReportAllocs()
 			for b.Loop() {
 				s.append(b, count)
 			}
-			after := s.store.db.Stats()
-			used := after.Sub(&before).TxStats
-			b.ReportMetric(float64(used.GetWrite())/float64(b.N), "writes/op")
 		})
 	}
 }

@@ -277,6 +277,11 @@ func (store *Store) SetLabel(label string) error {
 // SetIdentity marks the file as belonging to a member of a Raft cluster. From then on, Append and
 // Drop fail with [ErrMember].
 func (store *Store) SetIdentity(cluster, member string) error {
+	store.writers.all.Lock()
+	defer store.writers.all.Unlock()
+	if err := store.removeWALLocked(); err != nil {
+		return err
+	}
 	return store.update(func(tx *bbolt.Tx) error {
 		tx.OnCommit(func() {
 			store.mu.Lock()

@@ -117,12 +117,12 @@ func TestSameBlocksProduceSameHashChain(t *testing.T) {
 	t.Parallel()
 	local, node := open(t), open(t)
 	var all []Entry
-	var requests []*appendRequest
+	var requests []*boltRequest
 	for n := range 2 * ChainInterval {
 		e := entry(t, uint64(n+1), n, n+1, n+1)
-		all, requests = append(all, e), append(requests, &appendRequest{entries: []Entry{{Data: e.Data}}})
+		all, requests = append(all, e), append(requests, &boltRequest{entries: []Entry{{Data: e.Data}}})
 	}
-	if err := local.writeRequests(requests); err != nil {
+	if err := local.commitToBolt(requests); err != nil {
 		t.Fatal(err)
 	}
 	storeEntries(t, node, all...)

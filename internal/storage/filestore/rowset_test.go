@@ -69,7 +69,7 @@ func wantRows(t *testing.T, rows table, want map[string][]byte) {
 func TestSmallAppendWritesFewPages(t *testing.T) {
 	t.Parallel()
 	const appends = 1000
-	store := open(t)
+	store := withoutWAL(open(t))
 	for n := range 30 { // these rows would fill the root page if their tables were stored there
 		must(t, store.Drop(t.Context(), crashStream(n), archive.Floor{Deleted: id(1)}))
 	}
@@ -85,7 +85,7 @@ func TestMissingStagingBucketIsCorruption(t *testing.T) {
 	t.Parallel()
 	for _, name := range [][]byte{bucketLog, bucketIndex, bucketKeys} {
 		store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
-		appendKeyed(t, store, 1, 200, 1, strconv.Itoa)
+		appendKeyed(t, withoutWAL(store), 1, 200, 1, strconv.Itoa)
 		must(t, store.update(func(tx *bbolt.Tx) error { return tx.DeleteBucket(stagingName(name)) }))
 		_, err := read(store, feed, archive.Range{Key: "200"})
 		wantError(t, string(name), err, archive.ErrCorrupt)

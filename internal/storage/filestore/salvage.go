@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/block"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/internal/storage/wal"
 )
 
 // A Salvage copies everything that is intact in a damaged archive file to a new file.
@@ -26,6 +27,9 @@ type Salvage struct {
 	Holes []Hole
 	// Unindexed lists the streams for which the caller must index the keys in the bucket again.
 	Unindexed []evtlog.StreamName
+	// LostWAL is true if the write-ahead log is missing, damaged or foreign. The copy may then lack the
+	// newest records of any stream, and nothing tells which.
+	LostWAL bool
 
 	old   *Store
 	pages *pageChecker
@@ -52,7 +56,7 @@ type FindCopy func(stream archive.Stream, r archive.Range) ([]evtlog.Record, err
 
 // OpenSalvage opens a damaged file for reading. The caller must close the Salvage.
 func OpenSalvage(path string) (*Salvage, error) {
-	s := &Salvage{old: &Store{path: path, changed: make(chan struct{})}, streams: map[evtlog.StreamName]*archive.Stream{}}
+	s := &Salvage{old: newStore(path), streams: map[evtlog.StreamName]*archive.Stream{}}
 	if err := catchDamage(s.open); err != nil {
 		return nil, errors.Join(s.explain(err), s.Close())
 	}
@@ -146,6 +150,11 @@ func (s *Salvage) copyAll(ctx context.Context) error {
 		return indexErr
 	}
 	if err := s.copyEnds(); err != nil {
+		return err
+	}
+	if err := s.copyWAL(); errors.As(err, new(wal.UnusableError)) {
+		s.LostWAL = true
+	} else if err != nil {
 		return err
 	}
 	if err := s.out.flush(); err != nil {
@@ -251,6 +260,33 @@ func (s *Salvage) copyEnds() error {
 		}
 	}
 	return nil
+}
+
+// copyWAL copies the blocks in the write-ahead log, up to any damage.
+func (s *Salvage) copyWAL() error {
+	stored, err := s.old.storedCheckpoint()
+	if err != nil {
+		return err
+	}
+	contents, readErr := wal.Read(s.old.wal.path, stored)
+	for _, data := range contents.Entries {
+		b, err := parseLogged(data)
+		if err != nil {
+			return err
+		}
+		stream, err := s.stream(b.Stream)
+		if err != nil {
+			return err
+		}
+		if stream.Watermark != b.Prev {
+			return errDiscontinuous
+		}
+		stream.Watermark = b.Last
+		if err := s.out.send(block.Compress([]block.Block{b})[0].Data); err != nil {
+			return err
+		}
+	}
+	return readErr
 }
 
 // ends returns the old file's streams. Without the index, it returns only the names of those that

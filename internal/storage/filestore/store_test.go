@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"reflect"
 	goruntime "runtime"
-	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -29,6 +28,14 @@ import (
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	store := open(t)
+	archivetest.Conformance(t, func(*testing.T) archive.Archive { return store })
+}
+
+// With the smallest ring, the records are divided between bbolt and the tail, and checkpoints overlap the reads.
+func TestConformanceWithFrequentCheckpoints(t *testing.T) {
+	t.Parallel()
+	store := open(t)
+	store.wal.pages = minRingPages
 	archivetest.Conformance(t, func(*testing.T) archive.Archive { return store })
 }
 
@@ -60,43 +67,50 @@ func TestRecordsSurviveReopen(t *testing.T) {
 	}
 }
 
-func TestConcurrentAppendsShareATransaction(t *testing.T) {
+func TestConcurrentAppendsShareACommit(t *testing.T) {
 	t.Parallel()
-	store := open(t)
-	before := 0
-	transactions := func(tx *bbolt.Tx) error {
-		before = tx.ID()
-		return nil
+	logged, direct := open(t), withoutWAL(open(t))
+	wantOneCommit(t, logged, &logged.wal.commits)
+	wantOneCommit(t, direct, &direct.boltCommits)
+}
+
+func wantOneCommit[R any](t *testing.T, store *Store, q *groupCommit[R]) {
+	commits, commit := 0, q.commit
+	q.commit = func(requests []R) error {
+		commits++
+		return commit(requests)
 	}
-	if err := store.view(transactions); err != nil {
-		t.Fatal(err)
-	}
-	store.appends.writerMu.Lock() // block the writer until all appends are queued
+	q.commitMu.Lock() // block the writer until all appends are queued
 	var wg sync.WaitGroup
 	for i := range 100 {
 		wg.Go(func() {
-			stream := feed + evtlog.StreamName(rune('a'+i%26)) + evtlog.StreamName(rune('a'+i/26))
-			if _, err := store.Append(t.Context(), stream, id(0), archivetest.Records(1, 3)); err != nil {
+			if _, err := store.Append(t.Context(), crashStream(i), id(0), archivetest.Records(1, 3)); err != nil {
 				t.Error(err)
 			}
 		})
 	}
-	for waiting := 0; waiting < 100; goruntime.Gosched() {
-		store.appends.mu.Lock()
-		waiting = len(store.appends.waiting)
-		store.appends.mu.Unlock()
-	}
-	store.appends.writerMu.Unlock()
+	waitForRequests(q, 100)
+	q.commitMu.Unlock()
 	wg.Wait()
-	err := store.view(func(tx *bbolt.Tx) error {
-		if used := tx.ID() - before; used > 3 {
-			t.Errorf("100 appends took %d transactions", used)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Error(err)
+	if commits != 1 {
+		t.Errorf("100 appends took %d commits", commits)
 	}
+}
+
+func waitForRequests[R any](q *groupCommit[R], n int) {
+	for waiting := 0; waiting < n; goruntime.Gosched() {
+		q.mu.Lock()
+		if q.open != nil {
+			waiting = len(q.open.requests)
+		}
+		q.mu.Unlock()
+	}
+}
+
+// withoutWAL makes every append go directly to bbolt, as on a disk that is too small for a log.
+func withoutWAL(store *Store) *Store {
+	store.wal.pages = 0
+	return store
 }
 
 func TestRejectedAppendLeavesNoEntry(t *testing.T) {
@@ -257,10 +271,7 @@ func checkRecords(store *Store, stream evtlog.StreamName, last int) error {
 	if err != nil {
 		return err
 	}
-	same := slices.EqualFunc(got, archivetest.Records(1, last), func(a, b evtlog.Record) bool {
-		return a.ID == b.ID && slices.Equal(a.Fields, b.Fields)
-	})
-	if !same {
+	if !sameRecords(got, archivetest.Records(1, last)) {
 		return fmt.Errorf("%s has %d records, not exactly 1 to %d", stream, len(got), last)
 	}
 	return nil

@@ -132,6 +132,7 @@ func TestDamagedEntryIsRepairedOnlyFromValidCopy(t *testing.T) {
 	for n := range 10 {
 		appendTo(t, store, feed, n*10+1, n*10+10)
 	}
+	must(t, store.Checkpoint())
 	good, err := store.RawEntry(5)
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +199,7 @@ func smallFile(t *testing.T) []byte {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{PageSize: smallPage})
 	must(t, err)
 	must(t, errors.Join(db.Update(createTables), db.Close()))
-	store := openAt(t, path)
+	store := withoutWAL(openAt(t, path))
 	store.runSizes = smallRuns
 	for n := 1; n <= 12; n += 2 {
 		for _, s := range smallStreams[:3] {
@@ -300,6 +301,7 @@ func examine(t *testing.T, path string, file, later []byte) queryResults {
 	}
 	must(t, err)
 	defer store.Close()
+	withoutWAL(store) // the appends must reach the damaged rows
 	store.runSizes, store.db.NoSync, store.db.NoGrowSync = smallRuns, true, true
 	if later != nil {
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
