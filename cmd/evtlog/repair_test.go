@@ -225,7 +225,7 @@ func TestRepairRebuildsTheKeyIndexOfTheBucket(t *testing.T) {
 	dropOrders(t, dir)
 	db, err := bbolt.Open(datadir.Dir(dir).Archive(), 0o600, nil)
 	noError(t, err)
-	err = db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("places.new")) })
+	err = db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("places")) })
 	noError(t, errors.Join(err, db.Close()))
 	o.run("replay shop/orders --key order-1", false, "evtlog archive repair")
 	o.run("archive repair --yes", true, "repaired")

@@ -22,12 +22,7 @@ var (
 	bucketUnindexed = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState     = []byte("state")  // the keys below
 
-	// The staging buckets hold the newest rows of three of those buckets. See rowSet.
-	bucketStagedLog   = []byte("log.new")
-	bucketStagedIndex = []byte("index.new")
-	bucketStagedKeys  = []byte("places.new")
-
-	// buckets lists the main buckets in the order in which a snapshot contains them.
+	// buckets lists the buckets in the order in which a snapshot contains them.
 	buckets = [][]byte{bucketState, bucketFloors, bucketKeys, bucketLog, bucketUnindexed, bucketChains, bucketIndex}
 
 	keyLastCollected = []byte("cut") // highest sequence that was garbage-collected

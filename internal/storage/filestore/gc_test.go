@@ -124,7 +124,7 @@ func TestGCStopsAtDamage(t *testing.T) {
 			c.Seek([]byte(feed))
 			b := bytes.Clone(c.row.stored)
 			b[at] ^= 2
-			return c.row.bucket.Put(c.row.key, b)
+			return c.t.rows.Put(c.row.key, b)
 		}))
 		wantError(t, name, store.CollectGarbage(t.Context(), endOfTime), archive.ErrCorrupt)
 		_, err := store.Entry(3)

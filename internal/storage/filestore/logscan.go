@@ -15,7 +15,7 @@ type logScanner struct {
 	// foundDamage is true once an entry has failed its checksum.
 	foundDamage bool
 
-	// leafDepth is the depth of the current bucket's leaves, or 0 before the first leaf.
+	// leafDepth is the depth of the leaves, or 0 before the first leaf.
 	leafDepth int
 	// sequence and entry are the key prefix and the parts of the entry that is being assembled.
 	sequence, entry []byte
@@ -25,24 +25,14 @@ type logScanner struct {
 const partKeySize = 8 + 2
 
 func (s *logScanner) run() error {
-	for _, name := range [][]byte{bucketLog, bucketStagedLog} { // the staged rows are the newest
-		header := s.pages.tables[string(name)].header
-		if len(header) < bucketHeader {
-			return s.pages.damaged(s.pages.root, "does not contain the log")
-		}
-		if err := s.scanBucket(header); err != nil {
-			return err
-		}
+	header := s.pages.tables[string(bucketLog)].header
+	if len(header) != bucketHeader { // the padding keeps the log out of the root page
+		return s.pages.damaged(s.pages.root, "does not contain the log")
+	}
+	if err := s.scanTree(native.Uint64(header), 1); err != nil {
+		return err
 	}
 	return s.finishEntry()
-}
-
-func (s *logScanner) scanBucket(header []byte) error {
-	if inline := header[bucketHeader:]; len(inline) > 0 {
-		return s.scanLeaf(inline, bytes.NewReader(inline), 0)
-	}
-	s.leafDepth = 0
-	return s.scanTree(native.Uint64(header), 1)
 }
 
 func (s *logScanner) scanTree(id uint64, depth int) error {
@@ -64,7 +54,7 @@ func (s *logScanner) scanTree(id uint64, depth int) error {
 	if mayBeBranch {
 		return s.pages.damaged(id, "is part of a damaged branch of the log")
 	}
-	return s.scanLeaf(page, s.pages.file, offset)
+	return s.scanLeaf(page, offset)
 }
 
 func (s *logScanner) scanBranch(id uint64, page []byte, depth int) error {
@@ -80,11 +70,8 @@ func (s *logScanner) scanBranch(id uint64, page []byte, depth int) error {
 	return nil
 }
 
-// scanLeaf reads the rows of the leaf that starts at offset in file. page is the leaf's first page.
-func (s *logScanner) scanLeaf(page []byte, file io.ReaderAt, offset int64) error {
-	if len(page) < pageHeader+elementSize {
-		return nil
-	}
+// scanLeaf reads the rows of the leaf that starts at offset in the file. page is the leaf's first page.
+func (s *logScanner) scanLeaf(page []byte, offset int64) error {
 	// The first row directly follows the elements, so its position reveals a damaged count.
 	count := max(int(countOf(page)), int(native.Uint32(page[pageHeader+4:])/elementSize))
 	for i := range min(count, (len(page)-pageHeader)/elementSize) {
@@ -94,7 +81,7 @@ func (s *logScanner) scanLeaf(page []byte, file io.ReaderAt, offset int64) error
 			continue
 		}
 		row := make([]byte, keySize+valueSize-crcSize)
-		_, err := file.ReadAt(row, offset+int64(at)+int64(position))
+		_, err := s.pages.file.ReadAt(row, offset+int64(at)+int64(position))
 		if err != nil && err != io.EOF { // an incomplete row fails its checksum
 			return err
 		}

@@ -115,7 +115,7 @@ func (s *Salvage) explain(err error) error {
 
 // checkPages returns an error unless bbolt can safely read a table.
 func (s *Salvage) checkPages(table []byte) error {
-	return errors.Join(s.pages.tables[string(table)].err, s.pages.tables[string(stagingName(table))].err)
+	return s.pages.tables[string(table)].err
 }
 
 func (s *Salvage) checkTable(ctx context.Context, table []byte) error {

@@ -21,36 +21,31 @@ import (
 // predecessor.
 var headKey = []byte{0}
 
-// A table wraps a rowSet for one transaction, and maintains and verifies the links of its rows.
+// A table wraps a bucket for one transaction, and maintains and verifies the links of its rows.
 type table struct {
 	name []byte
-	rows rowSet
+	rows *bbolt.Bucket
 }
 
 func tableOf(tx *bbolt.Tx, name []byte) table {
-	t := table{name: name, rows: rowSetOf(tx, name)}
-	if t.rows.main == nil {
+	t := table{name: name, rows: tx.Bucket(name)}
+	if t.rows == nil {
 		t.fail(headKey)
 	}
 	return t
 }
 
 func createTable(tx *bbolt.Tx, name []byte) error {
-	if staging := stagingName(name); staging != nil {
-		if _, err := tx.CreateBucket(staging); err != nil {
-			return err
-		}
-	}
 	bucket, err := tx.CreateBucket(name)
 	if err != nil {
 		return err
 	}
 	// bbolt stores a small bucket inside the root page. The padding makes this bucket too large for that,
-	// which leaves the root page to the buckets that every append changes. If the root page overflowed,
+	// which leaves the root page to the state, which every append changes. If the root page overflowed,
 	// bbolt would split it, and every transaction would write two more pages.
 	var padding []byte
 	if !bytes.Equal(name, bucketState) {
-		padding = make([]byte, maxInlineBytes(tx.DB().Info().PageSize))
+		padding = make([]byte, tx.DB().Info().PageSize/4)
 	}
 	return bucket.Put(headKey, table{name: name}.withLink(headKey, padding, nil))
 }
@@ -78,17 +73,26 @@ func (t table) withLink(key, value, next []byte) []byte {
 	return binary.BigEndian.AppendUint32(stored, t.link(key, value, next))
 }
 
+// A storedRow is a row as bbolt stores it, including its link. A nil key means that there is no row.
+type storedRow struct{ key, stored []byte }
+
+func rowOf(key, stored []byte) storedRow { return storedRow{key: key, stored: stored} }
+
+// finds reports whether a bbolt lookup finds the row. Check this before changing the row. A damaged key
+// elsewhere can mislead the lookup, and bbolt would then leave the old row behind with a valid link.
+func (t table) finds(row storedRow) bool { return bytes.Equal(t.rows.Get(row.key), row.stored) }
+
 // replace changes the value and the link of an existing row.
 func (t table) replace(row storedRow, value, next []byte) error {
-	if !row.isFound() {
+	if !t.finds(row) {
 		t.fail(row.key)
 	}
-	return row.bucket.Put(row.key, t.withLink(row.key, value, next))
+	return t.rows.Put(row.key, t.withLink(row.key, value, next))
 }
 
 // fillPages makes bbolt fill pages almost completely, which saves space when rows are added in key
 // order.
-func (t table) fillPages() { t.rows.main.FillPercent = 0.95 }
+func (t table) fillPages() { t.rows.FillPercent = 0.95 }
 
 // Get returns the value of a key, or nil if the table has no such row.
 func (t table) Get(key []byte) []byte {
@@ -102,7 +106,7 @@ func (t table) Get(key []byte) []byte {
 // Put adds or replaces a row.
 func (t table) Put(key, value []byte) error {
 	c := t.Cursor()
-	below, belowValue := c.Below(key)
+	_, belowValue := c.Below(key)
 	if bytes.Equal(c.next.key, key) {
 		c.Next()
 		return t.replace(c.row, value, c.next.key)
@@ -110,7 +114,7 @@ func (t table) Put(key, value []byte) error {
 	if err := t.replace(c.row, belowValue, key); err != nil {
 		return err
 	}
-	return t.rows.insert(key, t.withLink(key, value, c.next.key), below)
+	return t.rows.Put(key, t.withLink(key, value, c.next.key))
 }
 
 // Delete deletes a row, if it exists.
@@ -122,13 +126,13 @@ func (t table) Delete(key []byte) error {
 	}
 	below := c.row
 	c.Next()
-	if !c.row.isFound() {
+	if !t.finds(c.row) {
 		t.fail(key)
 	}
 	if err := t.replace(below, belowValue, c.next.key); err != nil {
 		return err
 	}
-	return c.row.bucket.Delete(key)
+	return t.rows.Delete(key)
 }
 
 // A cursor iterates over a table and verifies each row's link. Its methods return a key and a value
@@ -138,15 +142,15 @@ type cursor struct {
 	t table
 	// row is the current row, and next is the following row, which ahead has already returned.
 	row, next storedRow
-	ahead     mergeCursor
+	ahead     *bbolt.Cursor
 }
 
 // Cursor returns a cursor without a position.
-func (t table) Cursor() *cursor { return &cursor{t: t, ahead: t.rows.cursor()} }
+func (t table) Cursor() *cursor { return &cursor{t: t, ahead: t.rows.Cursor()} }
 
 // First moves to the first row after the head.
 func (c *cursor) First() (key, value []byte) {
-	head := c.ahead.first()
+	head := rowOf(c.ahead.First())
 	if !bytes.Equal(head.key, headKey) {
 		c.t.fail(headKey)
 	}
@@ -173,7 +177,7 @@ func (c *cursor) Next() (key, value []byte) {
 
 // Below moves to the last row whose key is less than limit, which may be the sentinel row.
 func (c *cursor) Below(limit []byte) (key, value []byte) {
-	key, value = c.enter(c.ahead.below(limit))
+	key, value = c.enter(rowBelow(c.ahead, limit))
 	tooHigh := bytes.Compare(key, limit) >= 0
 	tooLow := c.next.key != nil && bytes.Compare(c.next.key, limit) < 0
 	if tooHigh || tooLow {
@@ -182,10 +186,25 @@ func (c *cursor) Below(limit []byte) (key, value []byte) {
 	return key, value
 }
 
+// maxEmptyPages is an upper bound on the number of pages that one transaction can empty.
+const maxEmptyPages = 1 << 16
+
+// rowBelow moves c to the last row whose key is less than limit.
+func rowBelow(c *bbolt.Cursor, limit []byte) (row storedRow) {
+	if above, _ := c.Seek(limit); above == nil {
+		row = rowOf(c.Last())
+	}
+	// bbolt's Prev returns nil at each page that this transaction has emptied.
+	for i := 0; row.key == nil && i < maxEmptyPages; i++ {
+		row = rowOf(c.Prev())
+	}
+	return row
+}
+
 // enter makes the row that c.ahead returned last the current row, and checks its link.
 func (c *cursor) enter(row storedRow) (key, value []byte) {
 	c.row = row
-	c.next = c.ahead.next()
+	c.next = rowOf(c.ahead.Next())
 	key, stored := row.key, row.stored
 	size := len(stored) - crcSize
 	if size < 0 || max(size, len(key), len(c.next.key)) > maxEntryBytes {

@@ -117,7 +117,7 @@ func damage(t *testing.T, store *Store, sequence uint64) {
 		c.Seek(partKey(sequence, 0))
 		part := bytes.Clone(c.row.stored)
 		part[len(part)/2] ^= 1
-		return c.row.bucket.Put(c.row.key, part)
+		return c.t.rows.Put(c.row.key, part)
 	})
 	if err != nil {
 		t.Fatal(err)

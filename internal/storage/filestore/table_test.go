@@ -10,12 +10,9 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
-
-	"github.com/evtlog/evtlog/archive"
 )
 
-// The sizes of the rows range from those that are staged in the root page to those that are never staged.
-func TestTableWithStagingAgainstAMap(t *testing.T) {
+func TestTableAgainstAMap(t *testing.T) {
 	t.Parallel()
 	store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	store.db.NoSync = true
@@ -62,32 +59,5 @@ func wantRows(t *testing.T, rows table, want map[string][]byte) {
 	slices.Reverse(backward)
 	if keys := slices.Sorted(maps.Keys(want)); !slices.Equal(forward, keys) || !slices.Equal(backward, keys) {
 		t.Errorf("keys %v forward and %v backward, want %v", forward, backward, keys)
-	}
-}
-
-// Every transaction writes at least the root page, the free list and a meta page.
-func TestSmallAppendWritesFewPages(t *testing.T) {
-	t.Parallel()
-	const appends = 1000
-	store := withoutWAL(open(t))
-	for n := range 30 { // these rows would fill the root page if their tables were stored there
-		must(t, store.Drop(t.Context(), crashStream(n), archive.Floor{Deleted: id(1)}))
-	}
-	before := store.db.Stats().TxStats
-	appendKeyed(t, store, 1, appends, 1, strconv.Itoa)
-	after := store.db.Stats().TxStats
-	if writes := after.GetWrite() - before.GetWrite(); writes > 4*appends {
-		t.Errorf("%d writes for %d appends", writes, appends)
-	}
-}
-
-func TestMissingStagingBucketIsCorruption(t *testing.T) {
-	t.Parallel()
-	for _, name := range [][]byte{bucketLog, bucketIndex, bucketKeys} {
-		store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
-		appendKeyed(t, withoutWAL(store), 1, 200, 1, strconv.Itoa)
-		must(t, store.update(func(tx *bbolt.Tx) error { return tx.DeleteBucket(stagingName(name)) }))
-		_, err := read(store, feed, archive.Range{Key: "200"})
-		wantError(t, string(name), err, archive.ErrCorrupt)
 	}
 }
