@@ -30,8 +30,8 @@ type draft[S, E any] struct {
 	removedThrough evtlog.ID
 	// deadline and baseDeadline are the deadlines of state and of base.
 	deadline, baseDeadline time.Time
-	// watch starts the watchdog for application code.
-	watch func(running *call[S, E]) (stop func())
+	// entities provides the watchdog for application code.
+	entities *Entities[S, E]
 
 	records []evtlog.Record
 	bytes   int
@@ -47,7 +47,7 @@ type draft[S, E any] struct {
 func (h *history[S, E]) newDraft(t *turn[S, E]) *draft[S, E] {
 	return &draft[S, E]{
 		cfg: &h.cfg, key: h.key, state: h.state, base: new(h.version),
-		now: t.now, expire: h.log.Expire(), watch: h.watch,
+		now: t.now, expire: h.log.Expire(), entities: h.Entities,
 		removedThrough: evtid.Later(h.removedThrough, h.checkedRemovals.Through),
 		decisions:      make([]decision[S, E], 0, len(t.calls)),
 	}
@@ -105,8 +105,8 @@ func (d *draft[S, E]) add(c *call[S, E]) error {
 // run calls application code under the watchdog, and returns a panic as an error. c is nil unless the
 // code belongs to a call.
 func (d *draft[S, E]) run(c *call[S, E], code func() error) error {
-	stop := d.watch(c)
-	defer stop()
+	watchdog := d.entities.watch(d.key, c)
+	defer watchdog.stop()
 	return supervise.Catch(code)
 }
 

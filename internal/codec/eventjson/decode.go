@@ -6,6 +6,7 @@ import (
 	"errors"
 	"reflect"
 	"strings"
+	"sync"
 )
 
 // UnknownError reports well-formed JSON that a newer release may understand: a member that the Go type lacks, or
@@ -28,8 +29,9 @@ func Decode(data string, target any) error {
 	if data == "null" && kind != reflect.Slice && kind != reflect.Map {
 		return errors.New("the event is null")
 	}
-	decoder := json.NewDecoder(strings.NewReader(data))
-	decoder.DisallowUnknownFields()
+	decoder := decoders.Get().(*strictDecoder)
+	decoder.input.Reset(data)
+	end := decoder.InputOffset() + int64(len(data))
 	if err := decoder.Decode(target); err != nil {
 		malformed := !json.Valid([]byte(data)) || errors.As(err, new(*json.UnmarshalTypeError))
 		if malformed {
@@ -37,8 +39,23 @@ func Decode(data string, target any) error {
 		}
 		return &UnknownError{err}
 	}
-	if decoder.InputOffset() < int64(len(data)) {
+	if decoder.InputOffset() < end {
 		return errors.New("text follows the JSON value")
 	}
+	decoders.Put(decoder)
 	return nil
 }
+
+// strictDecoder may be reused only after it has consumed its whole input without an error.
+type strictDecoder struct {
+	*json.Decoder
+	input strings.Reader
+}
+
+// decoders pools decoders, because a new one allocates more memory than a small event does.
+var decoders = sync.Pool{New: func() any {
+	d := new(strictDecoder)
+	d.Decoder = json.NewDecoder(&d.input)
+	d.DisallowUnknownFields()
+	return d
+}}

@@ -1,7 +1,6 @@
 package eventjson
 
 import (
-	"bytes"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -31,7 +30,7 @@ func Encode(v any) (string, error) {
 }
 
 func encodeJSON(v any) (string, error) {
-	var text bytes.Buffer
+	var text strings.Builder
 	enc := json.NewEncoder(&text)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(v); err != nil {
@@ -65,7 +64,7 @@ func checkLossless(v reflect.Value, depth int) error {
 		return nil
 	case v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface:
 		return checkLossless(v.Elem(), depth+1)
-	case isMarshaler(reflect.PointerTo(v.Type())):
+	case mayHaveMethods(v.Type()) && isMarshaler(reflect.PointerTo(v.Type())):
 		return checkMarshaler(v)
 	case v.Kind() == reflect.String:
 		return checkText(v.String())
@@ -161,6 +160,9 @@ func sameJSON(whole, field reflect.Value) bool {
 	b, errB := encodeJSON(field.Interface())
 	return errA == nil && errB == nil && a == b
 }
+
+// mayHaveMethods is false for types such as int and []string. It is much cheaper than isMarshaler.
+func mayHaveMethods(t reflect.Type) bool { return t.Kind() == reflect.Struct || t.PkgPath() != "" }
 
 func isMarshaler(t reflect.Type) bool {
 	return t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
