@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/archivefirst"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 )
 
@@ -20,6 +21,8 @@ type UnstableHost interface {
 	// Ephemeral reports whether Redis is empty at every start. The runtime then does not warn that Redis
 	// lacks archived records, and consumers of dead letters always wait for the archive.
 	Ephemeral() bool
+	// ArchiveFirst returns the state that the directory's writers share. Call it only if Redis is ephemeral.
+	ArchiveFirst() *archivefirst.Directory
 	// Streams lists the archived streams if Redis is in-process, because Redis lacks them until they are opened.
 	Streams() ([]evtlog.StreamName, error)
 	// Temporary reports whether the runtime serves a single operator command alongside the primary runtime.

@@ -27,6 +27,9 @@ func (s *Stream) newRecoverer(source *Stream) *recovery.Recoverer {
 		return recovery.New(cfg)
 	}
 	cfg.Archive, cfg.Snapshots = s.archive, s.positions
+	if s.rt.inProcess() {
+		cfg.ExcludeWriter = s.rt.host.ArchiveFirst().Lock
+	}
 	switch {
 	case s.cfg.asStored:
 	case s.role == writerRole:

@@ -13,6 +13,9 @@
 // The writer sends the queued records in a flush: one network write of at most 256 records and
 // about 1 MiB. Up to four flushes are in flight, and the writer never waits for a flush to fill.
 //
+// In a data directory with the in-process Redis and Commit durability, a flush goes to the archive first, and
+// only one flush is in flight. Package archivefirst implements that connection.
+//
 // # Order
 //
 // The writer generates an ID just before it sends the record, so the order of the IDs is the order

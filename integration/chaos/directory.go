@@ -57,6 +57,8 @@ var directoryEdits = []sourceEdit{
 	}())`, lowMemoryEnv, lowMemoryBytes)},
 	// The worker receives the archive file, to inspect it and to attach a bucket with short upload intervals.
 	{"internal/admin/datadir/directory.go", "cfg.Archive = d.store", "cfg.Archive = d.store; ctx.Value((*archivefile.File)(nil)).(func(*archivefile.File))(d.file)"},
+	// The worker wraps that file, and its appends must still go to the archive first.
+	{"runtime/archiving.go", "s.archive == s.rt.cfg.Archive", "true"},
 	frequentSnapshots,
 }
 

@@ -129,6 +129,8 @@ var sourceBugs = map[string]sourceBug{
 	if ON {
 		return nil
 	}`},
+	// A data directory adds records to Redis without their idempotency keys.
+	"unmirrored-key": {oneID, "internal/engine/archivefirst/decide.go", "d.idempotent = append(d.idempotent, a)", "if !ON { TEXT }"},
 	// A restore puts the group "a" at the head of the log.
 	"no-position": {keptPositions, "internal/actors/positions/restore.go", "r.Records = records.byID", `TEXT
 	if _, has := r.Groups["a"]; ON && has {

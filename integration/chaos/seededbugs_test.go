@@ -39,13 +39,14 @@ func TestSeededBugsAreFound(t *testing.T) {
 		{"refusals", "cut connections", []string{"unconfirmed", "declined-repeat"}, withNodes},
 		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
 		{"directory", stopping, []string{"no-flush"}, withBatch},
+		{"directory with Commit", stopping, []string{"unmirrored-key"}, []uint64{2, 6, 10, 14}},
 	} {
 		tried += len(test.bugs)
 		t.Run(test.name, func(t *testing.T) {
 			hidden := test.bugs
 			for _, seed := range test.seeds {
 				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, bugs: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
-				o.inProcess = test.name == "directory"
+				o.inProcess = strings.HasPrefix(test.name, "directory")
 				sum, err := o.run(t.Context())
 				if err != nil {
 					t.Fatal(err)

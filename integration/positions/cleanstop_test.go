@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/engine/archivefirst"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -137,6 +138,10 @@ func (volatileHost) Temporary() bool       { return false }
 func (volatileHost) Drain(context.Context) {}
 func (volatileHost) Configure(_ context.Context, cfg runtime.StreamConfig) (runtime.StreamConfig, error) {
 	return cfg, nil
+}
+
+func (volatileHost) ArchiveFirst() *archivefirst.Directory {
+	return archivefirst.NewDirectory(nil, nil, 0)
 }
 
 func (volatileHost) Path() string                    { return "" }

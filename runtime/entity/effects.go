@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/handlercall"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
@@ -24,6 +26,8 @@ const (
 	maxEffectNameBytes = 64
 	// maxSources limits the sources of one key, because each source has its own cache.
 	maxSources = 64
+	// fullDiskDelay is the time between two attempts to write an effect while the disk is full.
+	fullDiskDelay = time.Second
 )
 
 var (
@@ -57,7 +61,7 @@ var (
 // The stream of d must be open in the same runtime. For streams with an archive, whatever their
 // durability setting, DoFor waits until d is archived before it calls decide, and until the effect
 // is archived before it returns. Without an archive, the guarantee lasts only while Redis keeps its
-// data.
+// data. DoFor also waits while the disk is full, so that the delivery does not use up its attempts.
 //
 // DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
 //
@@ -78,6 +82,10 @@ func (es *Entities[S, E]) DoFor(ctx context.Context, key string, d evtlog.Delive
 		return Result[S, E]{}, es.failure(key, fmt.Errorf("the handler has already called DoFor with the effect %q for record %s; combine the commands for one key, or give each its own effect name", effect, d.ID))
 	}
 	result, err := es.applyEffect(ctx, key, d, effect, decide)
+	for errors.Is(err, evtlog.ErrNoSpace) && ctx.Err() == nil {
+		_ = supervise.Wait(ctx, fullDiskDelay) // the next attempt checks ctx
+		result, err = es.applyEffect(ctx, key, d, effect, decide)
+	}
 	if err != nil {
 		release()
 	}

@@ -50,7 +50,7 @@ func (l *streamLog) Expire() time.Duration { return l.stream.Expire }
 
 func (l *streamLog) Append(ctx context.Context, key string, last entitylog.LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
 	precondition := evtlog.Precondition{IfLast: &last.ID, IdempotencyKey: requestID}
-	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, EmptyThrough: last.EmptyThrough, Records: records, AnyRecords: true}
+	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, ReadThrough: last.ReadThrough, Records: records, AnyRecords: true}
 	return l.stream.Runtime.AppendAtomic(ctx, a)
 }
 
@@ -69,7 +69,7 @@ func (l *streamLog) FindRequest(ctx context.Context, key, requestID string) (fou
 }
 
 func (l *streamLog) WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error) {
-	if !l.stream.Commit {
+	if !l.stream.Waiters.Commit {
 		return false, nil
 	}
 	err = l.stream.Waiters.AwaitOne(ctx, id)

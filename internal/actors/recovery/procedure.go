@@ -31,6 +31,13 @@ func (r *Recoverer) attempt(ctx context.Context, g goal) error {
 		// and readers report such a fault.
 		_, _ = r.cfg.Dead().AwaitReadable(ctx)
 	}
+	if r.cfg.ExcludeWriter != nil {
+		resume, err := r.cfg.ExcludeWriter(ctx, r.stream)
+		if err != nil {
+			return err
+		}
+		defer resume()
+	}
 	release, err := holdLease(ctx, r.lease)
 	if err != nil {
 		return err

@@ -60,6 +60,9 @@ type Config struct {
 	// OnlyWriter is true if no other process can use the stream, so that Settings may replace the
 	// stored settings.
 	OnlyWriter bool
+	// ExcludeWriter, if not nil, pauses a writer that appends to the archive before Redis. In the middle of such an
+	// append, Redis would seem to have lost records.
+	ExcludeWriter func(context.Context, evtlog.StreamName) (resume func(), err error)
 
 	// Dead returns the Recoverer of this stream's dead-letter stream. For a dead-letter stream, Source is
 	// the Recoverer of the original stream. Both may be nil. A dead-letter stream has no epoch until its

@@ -10,6 +10,9 @@
 //   - The archive has moved past the ID without the record, because Redis lost it. The append is rejected.
 //   - The wait ends without proof of either, for example at the caller's deadline. The append is uncertain.
 //
+// A data directory with the in-process Redis needs no such wait with Commit, because its publisher writes to the
+// archive before Redis (see package archivefirst).
+//
 // # What counts as proof
 //
 // Comparing an ID with the watermark (the newest archived ID) is not enough, because the watermark

@@ -41,7 +41,8 @@ type Recovery interface {
 // waiting.
 type Waiters struct {
 	Stream evtlog.StreamName
-	// Commit is true if this process appends with Commit durability.
+	// Commit is true if this process appends with Commit durability, and Redis receives each record before the
+	// archive does.
 	Commit bool
 	// Archive is nil if this process has no archive for the stream.
 	Archive  archive.Archive

@@ -76,9 +76,9 @@ type Log interface {
 type LastRecord struct {
 	// ID is zero for a new key.
 	ID evtlog.ID
-	// EmptyThrough is optional. For a new key, it is a result of CommittedEnd up to which the caller has
-	// found no record, so that the append need not search the archive again.
-	EmptyThrough evtlog.ID
+	// ReadThrough is optional. It is a result of CommittedEnd up to which the caller has just read the key, so
+	// that the append need not search the archive again.
+	ReadThrough evtlog.ID
 }
 
 // Wake makes an entity fire its overdue deadlines. It returns the entity's next deadline in Unix

@@ -67,7 +67,10 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		return n, err
 	}
 	// Records that were appended in the meantime may have been erased from the archive too, so
-	// remove them from Redis as well.
+	// remove them from Redis as well. In a data directory, they may first have to arrive there.
+	if _, err := s.syncedWatermark(ctx); err != nil {
+		return n, err
+	}
 	unarchivable, err := s.eraseFromRedis(ctx, matches, flush)
 	if err != nil {
 		return n, err

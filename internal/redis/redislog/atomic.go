@@ -63,10 +63,10 @@ type AtomicRequest struct {
 	evtlog.Precondition
 	// Key is the record key to which the precondition applies, or "" for the whole stream.
 	Key string
-	// EmptyThrough, if not zero, is a watermark up to which the caller has found no record of Key in the
-	// archive. It lets the first append to a key avoid the outcome [Verify], which would make the caller
-	// search the archive again.
-	EmptyThrough evtid.ID
+	// ReadThrough, if not zero, is a watermark up to which the caller has just read the archive, without finding a
+	// record of Key after IfLast. It can avoid the outcome [Verify], which would make the caller search the archive
+	// again. The script uses it only for the first append to a key.
+	ReadThrough evtid.ID
 	// Window is how long the idempotency key is remembered.
 	Window time.Duration
 	// Tag is set if the append has an idempotency key.
@@ -105,6 +105,21 @@ type Verification struct {
 	writer  *Writer
 }
 
+// VerificationThrough returns a request to search the log up to a watermark. It is for a writer that checks IfLast
+// against the archive, so it belongs to no epoch or connection, and the script never accepts it.
+func VerificationThrough(watermark evtid.ID) Verification {
+	return Verification{through: paddedEntryID(watermark)}
+}
+
+// Through returns the ID up to which the search for Last covers the log, or the zero ID if there was no search.
+func (v Verification) Through() evtid.ID {
+	if v.through == "" {
+		return evtid.ID{}
+	}
+	through, _ := idAtOrBelow(v.through) // zero after an error, so the whole log is searched
+	return through
+}
+
 func (v Verification) isValid(on *Writer, epoch string) bool {
 	return v.writer == on && v.epoch == epoch
 }
@@ -115,8 +130,7 @@ func (v Verification) Since(earlier Verification) evtid.ID {
 	if !earlier.isValid(v.writer, v.epoch) {
 		return evtid.ID{}
 	}
-	through, _ := idAtOrBelow(earlier.through) // zero after an error, so the whole log is searched
-	return through
+	return earlier.Through()
 }
 
 // sentCall describes a script call whose replies have not all been read.
@@ -169,7 +183,7 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 	} else {
 		c.window = a.Window
 		c.keys.add(IdempotencyKey(stream, a.Tag.Hash))
-		c.addFirstAppend(a)
+		c.args.add(a.FirstAppend().String())
 	}
 	c.args.add(strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
@@ -189,23 +203,14 @@ func (c *atomicCalls) canAdd(a *AtomicRequest) bool {
 	return c.records+len(a.Records) <= maxCallRecords
 }
 
-// addFirstAppend adds the value of an idempotency key: the last entry ID and a digest of the records.
-func (c *atomicCalls) addFirstAppend(a *AtomicRequest) {
-	var buf [64]byte
-	value := a.Records[len(a.Records)-1].ID.AppendEntry(buf[:0])
-	value = append(value, ' ')
-	value = append(value, a.Tag.Digest...)
-	c.args = encoded{appendBulk(c.args.bytes, value), c.args.words + 1}
-}
-
 // condition returns the argument of atomic.lua for IfLast.
 func (w *Writer) condition(a *AtomicRequest, v Verification) string {
 	expected := paddedEntryID(*a.IfLast)
 	switch {
 	case v.isValid(w, w.epoch):
 		return expected + v.through + paddedEntryID(v.Last.ID)
-	case !a.EmptyThrough.IsZero():
-		return expected + paddedEntryID(a.EmptyThrough) + paddedEntryID(evtid.ID{})
+	case a.IfLast.IsZero() && !a.ReadThrough.IsZero():
+		return expected + paddedEntryID(a.ReadThrough) + paddedEntryID(evtid.ID{})
 	}
 	return expected
 }
@@ -250,11 +255,9 @@ func (w *Writer) ReceiveAtomic(a *AtomicRequest) (AtomicReply, error) {
 	switch reply.Outcome {
 	case Written, Behind, Moving, Partial, Recovering:
 	case Duplicate:
-		entry, digest, _ := strings.Cut(detail, " ")
-		reply.ID, err = idAtOrBelow(entry)
-		if digest != a.Tag.Digest && !a.AnyRecords {
-			reply.Outcome = Mismatch
-		}
+		var first FirstAppend
+		first, err = parseFirstAppend(detail)
+		reply.Outcome, reply.ID = first.OutcomeOf(a), first.ID
 	case Verify:
 		reply.Verification = Verification{through: detail, epoch: reply.Epoch, writer: w}
 	case Conflict:

@@ -101,7 +101,8 @@ func IsOutdated(err error) bool {
 // not finished (see [HeldError]).
 //
 // archived is the archive's watermark, which must be at or above through, or the zero ID without an
-// archive. If it is not the published watermark, the error is a [*WatermarkError]. If the stream
+// archive. The published watermark may have advanced since. If it is lower, or if one is published
+// although archived is zero, the error is a [*WatermarkError]. If the stream
 // needs recovery, the error is [evtlog.ErrRecovering].
 func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
 	return l.trimThrough(ctx, through, archived, true)

@@ -62,10 +62,11 @@ func TestTrimNeedsTheWatermark(t *testing.T) {
 	if _, err := l.TrimThrough(t.Context(), at(3), evtid.ID{}); !errors.As(err, &moved) || moved.Published != at(5).String() {
 		t.Fatal(err)
 	}
-	if _, err := l.TrimThrough(t.Context(), at(3), at(4)); !errors.As(err, &moved) || moved.Expected != at(4).String() {
+	if _, err := l.TrimThrough(t.Context(), at(3), at(6)); !errors.As(err, &moved) || moved.Expected != at(6).String() {
 		t.Fatal(err)
 	}
-	if res, err := l.TrimThrough(t.Context(), at(3), at(5)); err != nil || res.Removed != 3 {
+	// The watermark may advance between the caller's read and its trim.
+	if res, err := l.TrimThrough(t.Context(), at(3), at(4)); err != nil || res.Removed != 3 {
 		t.Fatal(res, err)
 	}
 }

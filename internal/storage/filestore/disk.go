@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
 	"github.com/evtlog/evtlog/internal/storage/suggest"
 	"github.com/evtlog/evtlog/internal/storage/wal"
@@ -137,6 +138,17 @@ func (store *Store) spareDiskBytes() int64 {
 		return math.MaxInt64
 	}
 	return int64(min(disk.Free, math.MaxInt64)) - int64(disk.Reserve())
+}
+
+// Probe returns the error that the append of a large record would get now, such as [ErrFull]. It appends nothing.
+func (store *Store) Probe(ctx context.Context) error {
+	if err := store.Err(); err != nil {
+		return err
+	}
+	if err := store.checkRoom(ctx, evtlog.MaxRecordBytes); err != nil {
+		return err
+	}
+	return store.Checkpoint() // only a write reveals a quota
 }
 
 func (store *Store) full(cause error) error {

@@ -18,10 +18,10 @@ func New(log *redislog.Log, arch archive.Archive, observer notice.Observer) *rec
 	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Observer: observer})
 }
 
-// NewCommit is like [New] for a writer with Commit durability.
-func NewCommit(log *redislog.Log, arch archive.Archive) *recovery.Recoverer {
+// CommitConfig returns the configuration of a Recoverer like that of [New], for a writer with Commit durability.
+func CommitConfig(log *redislog.Log, arch archive.Archive) recovery.Config {
 	settings := &redislog.Settings{Commit: true, Window: time.Hour}
-	return recovery.New(recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Settings: settings})
+	return recovery.Config{Log: log, Archive: arch, Snapshots: &settingsOnly{}, Settings: settings}
 }
 
 // settingsOnly keeps the settings in memory, and stores no positions.

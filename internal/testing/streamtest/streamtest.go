@@ -50,7 +50,7 @@ func Committed(t testing.TB, server *redistest.Server) *Stream {
 	t.Helper()
 	s := RedisOnly(t, server)
 	s.Redis, s.Archive = s.Client.ArchivedLog(Name), archivetest.NewMemory()
-	s.Recovery = recoverytest.NewCommit(s.Redis, s.Archive)
+	s.Recovery = recovery.New(recoverytest.CommitConfig(s.Redis, s.Archive))
 	s.Reader = logreader.New(Name, s.Redis, s.Recovery, s.Archive)
 	_, err := s.Recovery.Await(t.Context())
 	s.must(err)

@@ -3,7 +3,7 @@
 --
 -- Reply: 1 if the script must be called again, or 0; the number of removed entries; the newest removed ID
 -- or ''; and, for each group that skipped records, its name, its previous position and its number of lost
--- pending entries. If another watermark is published, the reply is -1, 0 and that watermark.
+-- pending entries. If the published watermark is not as expected, the reply is -1, 0 and that watermark.
 
 -- include lib/catch_up.lua: LAGGING_POSITION, MAX_MOVES, is_catch_up_stream, move_pending, remove_finished, start_lagging
 -- include lib/check_epoch.lua: check_epoch
@@ -24,7 +24,7 @@ local epoch_key = KEYS[4] -- the epoch hash
 local through = ARGV[1]                -- the newest entry ID to remove
 local keep = ARGV[2]                   -- the oldest entry ID to keep
 local catch_up_prefix = ARGV[3]        -- the prefix of the Redis keys of catch-up streams
-local expected_watermark = ARGV[4]     -- the published watermark that the caller expects, or '' for none
+local expected_watermark = ARGV[4]     -- the lowest published watermark that the caller expects, or '' for none
 local wait_for_groups = ARGV[5] == '1' -- whether to keep what the groups of other programs have not finished
 local missed_prefix = ARGV[6]          -- the prefix of the Redis keys of missed ranges, or '' to store none
 -- ARGV[7...]: optional entry IDs, in which case only those entries are deleted
@@ -34,9 +34,19 @@ if not check_epoch(live, epoch_key, requirement) then return {err = RECOVERING} 
 ignore_memory_limit(live)
 local removed = removed_key(epoch_key)
 
+-- has_reached reports whether a published watermark is at or above the expected one. It compares bytes,
+-- because the operator < follows the locale of the server.
+local function has_reached(actual, expected)
+  if #actual ~= #expected then return false end
+  for i = 1, #expected do
+    if actual:byte(i) ~= expected:byte(i) then return actual:byte(i) > expected:byte(i) end
+  end
+  return true
+end
+
 local only = ARGV[7] and {unpack(ARGV, 7)}
 local published = redis.call('GET', watermark) or ''
-if published ~= expected_watermark then return {-1, 0, published} end
+if not has_reached(published, expected_watermark) then return {-1, 0, published} end
 local newest = newest_through(live, through)
 if newest == '0-0' then return {0, 0, ''} end
 
