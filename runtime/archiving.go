@@ -7,12 +7,12 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/actors/exclusive"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 )
 
 // connectArchiver creates the stream's archiver, if there is an archive, and the waiters that it wakes.
 func (s *Stream) connectArchiver() {
-	s.waiters = &archivewait.Waiters{
+	s.waiters = &confirmation.Waiters{
 		Stream: s.name, Commit: s.cfg.Durability == Commit && !s.archivesFirst(), Archive: s.archive, Redis: s.redis, Recovery: s.recovery,
 		Request: s.requestArchiving, Stopped: s.ended.Done(),
 	}

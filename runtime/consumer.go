@@ -10,7 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
@@ -119,7 +119,7 @@ func (s *Stream) awaitNewestVisible(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case archivewait.IsVisible(newest[0].ID, state):
+		case confirmation.IsVisible(newest[0].ID, state):
 			return nil
 		case s.archive != nil:
 			return s.waiters.AwaitVisible(ctx, newest[0].ID)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -127,7 +127,7 @@ func (g *Group) visiblePending(ctx context.Context, page []PendingRecord, before
 	if err := g.stream.recovery.CheckGroupsSince(ctx, before); err != nil {
 		return nil, err
 	}
-	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !archivewait.IsVisible(p.ID, state) }))
+	return g.withFailures(ctx, slices.DeleteFunc(page, func(p PendingRecord) bool { return !confirmation.IsVisible(p.ID, state) }))
 }
 
 func pendingOfRedrives(items []redislog.Redrive) (page []PendingRecord) {

@@ -34,8 +34,11 @@
 //
 // # Outcomes
 //
-// Every append is committed, rejected or uncertain, and the publisher never guesses which. If a
-// reply is lost, the writer reconnects and looks up the record's ID:
+// Every append is committed, rejected or uncertain, and the publisher never guesses which. Here,
+// committed means that the connection has accepted the record. Package confirmation adds the wait for
+// the archive that Commit durability requires.
+//
+// If a reply is lost, the writer reconnects and looks up the record's ID:
 //
 //   - If Redis or the archive stores the same fields under the ID, the record is committed.
 //   - If the ID is absent and the stream has advanced past it, the record was not written, and the

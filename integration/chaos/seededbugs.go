@@ -120,7 +120,7 @@ var sourceBugs = map[string]sourceBug{
 	}
 	TEXT`},
 	// An append with Commit does not wait for the archive.
-	"no-wait": {keptCommits, "internal/engine/archivewait/confirm.go", "Confirm(ctx context.Context, id evtid.ID, err error) error {", `TEXT
+	"no-wait": {keptCommits, "internal/engine/confirmation/confirm.go", "Confirm(ctx context.Context, id evtid.ID, err error) error {", `TEXT
 	if ON {
 		return err
 	}`},

@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
@@ -73,7 +73,7 @@ func (l *streamLog) WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool,
 		return false, nil
 	}
 	err = l.stream.Waiters.AwaitOne(ctx, id)
-	if archivewait.IsLost(err) {
+	if confirmation.IsLost(err) {
 		return true, nil
 	}
 	return false, err

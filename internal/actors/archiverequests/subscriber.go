@@ -3,7 +3,7 @@
 //
 // Only one process archives a stream at a time. To wake that process, a caller that waits for the
 // archive publishes the stream's name on a Pub/Sub channel. Pub/Sub can lose the request, so the
-// caller sends it again at intervals (see package archivewait).
+// caller sends it again at intervals (see package confirmation).
 package archiverequests
 
 import (

@@ -18,8 +18,8 @@
 // # Restoring
 //
 // Groups are restored only as a step of package recovery. If Redis has diverged from the archive,
-// that step restores all groups. Otherwise the version in Redis decides, which is the ID of the newest
-// snapshot. The Keeper writes the version to Redis before it writes the snapshot to the archive, so a
+// that step restores all groups. Otherwise the step checks the version, which is Redis's copy of the
+// newest snapshot's ID. The Keeper writes the version to Redis before it writes the snapshot to the archive, so a
 // lower version means that Redis has lost positions. With any other version, Redis is authoritative,
 // and deleting a group or seeking backwards needs no special handling. Both writes are conditional,
 // so any number of processes may store snapshots without a lease.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
@@ -28,7 +28,7 @@ type Parts struct {
 	Archive         archive.Archive
 	ExternalArchive bool
 	Reader          *logreader.Reader
-	Waiters         *archivewait.Waiters
+	Waiters         *confirmation.Waiters
 	Copies          *staleness.Source
 	// Snapshots is nil if snapshots are stored in Redis.
 	Snapshots *snapshotstore.Store

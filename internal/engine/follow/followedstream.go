@@ -8,7 +8,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
-	"github.com/evtlog/evtlog/internal/engine/archivewait"
+	"github.com/evtlog/evtlog/internal/engine/confirmation"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -147,7 +147,7 @@ func (s *followedStream) readPage(ctx context.Context, signal redislog.Watched) 
 	if err != nil {
 		return false, err
 	}
-	page = slices.DeleteFunc(page, func(r evtlog.Record) bool { return !archivewait.IsVisible(r.ID, state) })
+	page = slices.DeleteFunc(page, func(r evtlog.Record) bool { return !confirmation.IsVisible(r.ID, state) })
 	accepted, err := s.accepts(ctx, page, state)
 	if err != nil {
 		return false, err

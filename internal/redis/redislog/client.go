@@ -20,9 +20,6 @@ const InProcessURL = redisconn.InProcessURL
 // Config describes how to connect to Redis.
 type Config = redisconn.Config
 
-// DefaultURL is the URL of the zero [Config].
-const DefaultURL = redisconn.DefaultURL
-
 // Client sends commands to one Redis. It is safe for concurrent use.
 type Client struct {
 	conns *redisconn.Client

@@ -34,7 +34,7 @@ local fence = KEYS[7]     -- a string that exists once the caller has given up t
 -- KEYS[8...]: the Redis key of the idempotency key of each append that has one, in the order of the appends
 
 local requirement = ARGV[1]       -- 'ready' if the caller knows that the stream has an archive, or ''
-local window = ARGV[2]            -- the ms for which idempotency keys last; with an archive, from the archiving
+local window = ARGV[2]            -- the idempotency window in ms, which in an archived stream starts once the record is archived
 local expected_epoch = ARGV[3]    -- the epoch that the caller has last seen; ignored without an archive
 local newest_at_connect = ARGV[4] -- the newest padded ID that the caller knew when it connected
 -- ARGV[5...]: the appends, one after the other. Each consists of:

@@ -1,4 +1,4 @@
-// Package archivewait confirms appends, by letting callers wait until specific records are archived.
+// Package confirmation confirms appends, by letting callers wait until specific records are archived.
 //
 // # How an append is confirmed
 //
@@ -21,8 +21,8 @@
 // passes each stored batch to [Waiters.OnStored]. All other records are read back from the archive. A
 // read decompresses a whole block, so callers that wait for nearby IDs share one reader.
 //
-// A record with the awaited ID is the awaited record only because its publisher has reserved that ID in
-// the archive (see package reservation).
+// Comparing IDs is enough, because the publisher has reserved its IDs in the archive, so that no other append
+// can use them (see package reservation).
 //
 // # What users may see
 //
@@ -30,4 +30,4 @@
 // may be lost, and its writer then appends it again under another ID, so nobody may act on such a
 // record. Preconditions and entities still read unarchived records, and wait for the archive before
 // they reveal one, for example with [Waiters.AwaitVisible].
-package archivewait
+package confirmation

@@ -1,4 +1,4 @@
-package archivewait
+package confirmation
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package archivewait
+package confirmation
 
 import (
 	"context"
@@ -15,16 +15,17 @@ import (
 // The reader has to read all records in between.
 const maxDistance = time.Second
 
-// confirmationTimeout is how long a reader waits for [Waiters.OnStored] before it reads the archive. A
+// readBackDelay is how long a reader waits for [Waiters.OnStored] before it reads the archive. A
 // record can reach the archive without a confirmation, for example if another process takes over.
-const confirmationTimeout = 50 * time.Millisecond
+const readBackDelay = 50 * time.Millisecond
 
 // ticket represents the wait for one record.
 type ticket struct {
 	ID evtid.ID
 
-	done      chan struct{}
-	result    error
+	done   chan struct{}
+	result error
+	// unbranded is true if the archived record with this ID was written by another Redis client.
 	unbranded bool
 	cancelled bool
 }
@@ -135,7 +136,7 @@ func (r *reader) awaitConfirmation(ctx context.Context) bool {
 	select {
 	case <-r.confirmations:
 	case <-ctx.Done(): // no ticket is left
-	case <-time.After(confirmationTimeout):
+	case <-time.After(readBackDelay):
 		return false
 	}
 	return true
