@@ -18,8 +18,8 @@ const module = "github.com/evtlog/evtlog"
 //go:embed testdata/clock.c
 var clockSource string
 
-// gcAgeSource is compiled into the evtlog command to set gcAge, for which the command has no flag.
-var gcAgeSource = fmt.Sprintf("package main\nimport %q\nfunc init() { filestore.SetGCAge(%d) }\n", module+"/internal/storage/filestore", gcAge)
+// shortGCAge sets gcAge in the evtlog command, which has no flag for it.
+var shortGCAge = sourceEdit{"internal/storage/filestore/gc.go", "gcAge.Load()), time.Hour", fmt.Sprintf("gcAge.Load()), %d", gcAge)}
 
 // programs are the paths of the workers' program, and of the evtlog command, which runs the nodes.
 type programs struct {
@@ -75,7 +75,11 @@ func (p *programs) buildForServers(ctx context.Context, root, dir string) error 
 	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O1", "-x", "c", "-", "-o", p.binary+"-clock.so")
 	cc.Stdin = strings.NewReader(clockSource)
 	p.machine.movesClock = cc.Run() == nil
-	return buildWith(ctx, p.binary, "cmd/evtlog", map[string]string{filepath.Join(root, "cmd/evtlog/chaos.go"): gcAgeSource})
+	sources := map[string]string{}
+	if err := applyEdits(sources, root, shortGCAge); err != nil {
+		return err
+	}
+	return buildWith(ctx, p.binary, "cmd/evtlog", sources)
 }
 
 // hasRaceDetector reports whether this program was built with -race.
