@@ -13,7 +13,7 @@ import (
 // connectArchiver creates the stream's archiver, if there is an archive, and the waiters that it wakes.
 func (s *Stream) connectArchiver() {
 	s.waiters = &confirmation.Waiters{
-		Stream: s.name, Commit: s.cfg.Durability == Commit && !s.archivesFirst(), Archive: s.archive, Redis: s.redis, Recovery: s.recovery,
+		Stream: s.name, AppendsWait: s.cfg.Durability == Commit && !s.archivesFirst(), Archive: s.archive, Redis: s.redis, Recovery: s.recovery,
 		Request: s.requestArchiving, Stopped: s.ended.Done(),
 	}
 	if s.archive == nil {
@@ -30,7 +30,7 @@ func (s *Stream) connectArchiver() {
 // publisherArchiveWait returns the function with which the publisher waits for the archive, or nil
 // if appends do not wait. A dead-letter stream has Commit durability only to be archived promptly.
 func (s *Stream) publisherArchiveWait() func(context.Context, evtid.ID) error {
-	if !s.waiters.Commit || s.role == deadLetterRole {
+	if !s.waiters.AppendsWait || s.role == deadLetterRole {
 		return nil
 	}
 	return func(ctx context.Context, id evtid.ID) error { return s.waiters.Confirm(ctx, id, nil) }

@@ -69,7 +69,7 @@ func (l *streamLog) FindRequest(ctx context.Context, key, requestID string) (fou
 }
 
 func (l *streamLog) WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error) {
-	if !l.stream.Waiters.Commit {
+	if !l.stream.Waiters.AppendsWait {
 		return false, nil
 	}
 	err = l.stream.Waiters.AwaitOne(ctx, id)

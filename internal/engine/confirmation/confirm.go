@@ -20,7 +20,7 @@ func (w *Waiters) Confirm(ctx context.Context, id evtid.ID, err error) error {
 	if err != nil {
 		return err
 	}
-	if !w.Commit {
+	if !w.AppendsWait {
 		return nil
 	}
 	if result := w.awaitAppended(ctx, id)[0]; result != nil {
@@ -31,7 +31,7 @@ func (w *Waiters) Confirm(ctx context.Context, id evtid.ID, err error) error {
 
 // ConfirmBatch is like Confirm for the results of AppendBatch. It updates the receipts in place.
 func (w *Waiters) ConfirmBatch(ctx context.Context, receipts []evtlog.Receipt, err error) error {
-	if !w.Commit {
+	if !w.AppendsWait {
 		return err
 	}
 	var written []*evtlog.Receipt

@@ -13,7 +13,7 @@ func TestConfirmNeedsProofToAcceptOrReject(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		ctx := w.t.Context()
 		errArchiver := errors.New("the disk is full")
-		w.Commit = true
+		w.AppendsWait = true
 		w.ArchiverErr = func() error { return errArchiver }
 		w.archive(1, 2, 4)
 		if err := w.store.Drop(ctx, stream, archive.Floor{Deleted: id(1)}); err != nil {

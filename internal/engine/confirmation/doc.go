@@ -21,8 +21,8 @@
 // passes each stored batch to [Waiters.OnStored]. All other records are read back from the archive. A
 // read decompresses a whole block, so callers that wait for nearby IDs share one reader.
 //
-// Comparing IDs is enough, because the publisher has reserved its IDs in the archive, so that no other append
-// can use them (see package reservation).
+// The record's fields need not be compared, because the publisher has reserved its IDs in the archive, so that no
+// other publisher can use them (see package reservation).
 //
 // # What users may see
 //

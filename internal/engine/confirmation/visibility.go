@@ -41,7 +41,7 @@ func (w *Waiters) AwaitVisible(ctx context.Context, id evtid.ID) error {
 // record of a key. With Commit durability, that record must be archived, and Redis must
 // not have lacked any archived record.
 func (w *Waiters) ConfirmNewest(ctx context.Context, id evtid.ID, epoch string) error {
-	if !w.Commit {
+	if !w.AppendsWait {
 		return nil
 	}
 	if err := w.AwaitVisible(ctx, id); err != nil {
@@ -54,7 +54,7 @@ func (w *Waiters) ConfirmNewest(ctx context.Context, id evtid.ID, epoch string) 
 // record. If a write reaches the archive after a recovery, its appends are acknowledged although Redis
 // is ready and lacks them. The result is the current epoch, or "" without Commit.
 func (w *Waiters) IncludeAcknowledged(ctx context.Context) (epoch string, err error) {
-	if !w.Commit {
+	if !w.AppendsWait {
 		return "", nil
 	}
 	state, err := w.Recovery.Sync(ctx)

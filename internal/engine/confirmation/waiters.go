@@ -41,9 +41,9 @@ type Recovery interface {
 // waiting.
 type Waiters struct {
 	Stream evtlog.StreamName
-	// Commit is true if this process appends with Commit durability, and Redis receives each record before the
+	// AppendsWait is true if this process appends with Commit durability, and Redis receives each record before the
 	// archive does.
-	Commit bool
+	AppendsWait bool
 	// Archive is nil if this process has no archive for the stream.
 	Archive  archive.Archive
 	Redis    Redis

@@ -19,12 +19,12 @@ type Hub struct {
 	ctx context.Context
 
 	mu      sync.Mutex
-	byGroup map[string]*liveReader
+	readers map[string]*liveReader
 }
 
 // NewHub returns a Hub whose readers run until ctx ends. copies tells it when buffered records are stale.
 func NewHub(ctx context.Context, client *redislog.Client, copies *staleness.Source) *Hub {
-	return &Hub{client: client, copies: copies, ctx: ctx, byGroup: map[string]*liveReader{}}
+	return &Hub{client: client, copies: copies, ctx: ctx, readers: map[string]*liveReader{}}
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
@@ -32,10 +32,10 @@ func (h *Hub) join(redis *redislog.Log) (s *buffer, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	group := h.client.WatchGroup(redis.Stream())
-	reader := h.byGroup[group]
+	reader := h.readers[group]
 	if reader == nil {
 		reader = &liveReader{budget: &h.budget, client: h.client, copies: h.copies, ctx: h.ctx, streams: map[evtlog.StreamName]*followedStream{}, interrupt: func() {}}
-		h.byGroup[group] = reader
+		h.readers[group] = reader
 	}
 	return reader.join(redis)
 }
@@ -44,7 +44,7 @@ func (h *Hub) join(redis *redislog.Log) (s *buffer, leave func()) {
 func (h *Hub) Wait() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, reader := range h.byGroup {
+	for _, reader := range h.readers {
 		reader.wait()
 	}
 }

@@ -30,7 +30,7 @@ const (
 // liveReader reads new records from Redis on behalf of all followers in the process, so that the
 // load on Redis does not grow with their number. One goroutine waits for appends to all followed
 // streams on a single connection, and adds the records to each stream's buffer. The
-// goroutine runs only while there are followers.
+// goroutine runs while there are followers, and for liveLinger afterwards.
 type liveReader struct {
 	budget *bufferBudget
 	client *redislog.Client
