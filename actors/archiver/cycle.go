@@ -262,11 +262,7 @@ type cycleState struct {
 	moreToTrim bool
 }
 
-func (s *cycleState) add(batch redislog.Batch) {
-	for _, r := range batch.Records {
-		s.bytes += evtlog.Size(r.Fields)
-	}
-}
+func (s *cycleState) add(batch redislog.Batch) { s.bytes += sizeOf(batch.Records) }
 
 // isFull reports whether a trim is due.
 func (s *cycleState) isFull() bool { return s.bytes >= maxCycleBytes }

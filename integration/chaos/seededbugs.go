@@ -160,7 +160,7 @@ var sourceBugs = map[string]sourceBug{
 	// A repeat says that it has written the records.
 	"no-repeat": {trueDuplicates, "actors/publisher/atomic.go", "Duplicate: true", "Duplicate: !ON"},
 	// A repeat with other records is acknowledged.
-	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "reply.Outcome = Mismatch", "if !ON { TEXT }"},
+	"no-mismatch": {samePayload, "internal/redis/redislog/firstappend.go", "later.AnyRecords", "TEXT || ON"},
 	// Handlers see the reserved field.
 	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = wire.HideReserved(r.Fields)", "if !ON { TEXT }"},
 	// An entity refuses, and answers a read, without asking the log.

@@ -122,6 +122,8 @@ func (c *committer) store(ctx context.Context, d *decision) error {
 		return err
 	}
 	prev, began := d.state.Published, time.Now()
+	c.Horizon.hideAfter(prev)
+	defer c.Horizon.reveal()
 	// A cancelled write would continue in the background, without the lock.
 	_, err := c.Archive.Append(context.WithoutCancel(ctx), c.stream, prev, d.accepted)
 	if storedNothing(err) {
@@ -135,7 +137,7 @@ func (c *committer) store(ctx context.Context, d *decision) error {
 	// The records are durable, so the appends succeed whatever follows.
 	_ = c.NoteArchiving(ctx, d.state, d.accepted)
 	c.Directory.lastIDs.add(c.stream, prev, d.accepted)
-	if err := c.mirror.Add(d.state, d.accepted, d.idempotent); err != nil {
+	if err := c.mirror.Add(d.state, d.accepted, d.idempotent, c.Horizon.reveal); err != nil {
 		c.inSync = false
 	}
 	c.OnStored(prev, d.accepted, took)

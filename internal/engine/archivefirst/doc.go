@@ -18,7 +18,8 @@
 //
 // # Invariants
 //
-//   - No caller, reader or Redis receives a record before the archive has synced it.
+//   - No caller, reader or Redis receives a record before the archive has synced it. Readers also wait for step 3
+//     (see [Horizon]).
 //   - The writer holds [Directory.Lock] during a flush. Recovery takes the same lock, because it would otherwise find
 //     the archive ahead of Redis between steps 2 and 3, and roll Redis back.
 //   - If step 2 fails, every append of the flush fails, because a duplicate or a conflict may refer to a record that

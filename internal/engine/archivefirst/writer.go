@@ -13,6 +13,7 @@ import (
 // Config describes the stream to which a [Writer] appends. All fields are required.
 type Config struct {
 	Directory *Directory
+	Horizon   *Horizon
 	Log       *redislog.Log
 	Archive   archive.Archive
 	// Sync must make the stream ready, with no unarchived record in Redis and with the archive's watermark published.

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/engine/archivefirst"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/streamtest"
@@ -124,6 +125,27 @@ func TestRedisReceivesARecordOnlyAfterTheArchive(t *testing.T) {
 	if published := f.stream.State().Published; published != id(1) {
 		t.Errorf("the published watermark is %q", published)
 	}
+}
+
+func TestReadersSeeAFlushOnlyOnceRedisHasIt(t *testing.T) {
+	f := newFixture(t)
+	expectEnd := func(want evtid.ID) {
+		last, err := logreader.LastID(t.Context(), f.stream.Reader.ReadVisible, "")
+		f.must(err)
+		end, _, err := f.stream.Reader.VisibleEnd(t.Context())
+		f.must(err)
+		if last != want || end != want {
+			t.Errorf("the last record is %q and the end is %q, want %q", last, end, want)
+		}
+	}
+	f.flush(redislog.Written, request(1, 0, ""))
+	f.around = func(store func()) error {
+		store()
+		expectEnd(id(1))
+		return nil
+	}
+	f.flush(redislog.Written, request(2, 1, ""))
+	expectEnd(id(2))
 }
 
 func TestRecoveryWaitsForAFlush(t *testing.T) {

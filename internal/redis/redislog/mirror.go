@@ -81,9 +81,10 @@ func (m *Mirror) readyState(call localCall) (s State, err error) {
 
 // Add atomically adds records, stores the idempotency keys of the given appends, and publishes the ID of the last record
 // as the watermark. It returns [evtlog.ErrRecovering] if the epoch or the published watermark has changed since the state
-// in. After any error, the stream needs recovery.
-func (m *Mirror) Add(in State, records []evtlog.Record, idempotent []*AtomicRequest) error {
+// in. After any error, the stream needs recovery. Add calls reveal as part of the same atomic step.
+func (m *Mirror) Add(in State, records []evtlog.Record, idempotent []*AtomicRequest, reveal func()) error {
 	return m.server.Atomically(func(call localCall) error {
+		reveal()
 		now, err := m.readyState(call)
 		if err != nil {
 			return err

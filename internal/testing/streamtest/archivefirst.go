@@ -34,10 +34,12 @@ func ArchiveFirst(t testing.TB, arch archive.Archive, probe func(context.Context
 	cfg.ExcludeWriter = directory.Lock
 	s.Recovery = recovery.New(cfg)
 	s.Reader = logreader.New(Name, s.Redis, s.Recovery, arch)
+	horizon := &archivefirst.Horizon{Open: t.Context()}
+	s.Reader.ArchiveFirst = horizon
 	_, err = s.Recovery.Await(t.Context())
 	s.must(err)
 	return s, archivefirst.Config{
-		Directory: directory, Log: s.Redis, Archive: arch, NoteArchiving: s.Recovery.NoteArchiving,
+		Directory: directory, Horizon: horizon, Log: s.Redis, Archive: arch, NoteArchiving: s.Recovery.NoteArchiving,
 		Sync: func(ctx context.Context) error {
 			_, err := s.Recovery.Sync(ctx)
 			return err
