@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
+	"github.com/evtlog/evtlog/internal/storage/suggest"
 )
 
 // repairedView is the result of "archive repair".
@@ -60,7 +61,11 @@ You can safely interrupt the command and run it again.`,
 			if err != nil && len(r.Damaged) == 0 {
 				return err
 			}
-			return errors.Join(a.showRepair(r), err)
+			err = errors.Join(a.showRepair(r), err)
+			if r.LostWAL {
+				a.explainLostWAL(r, &target)
+			}
+			return err
 		},
 	}
 	target.addDataFlag(cmd)
@@ -131,7 +136,7 @@ func (a *app) showRepair(r *backup.Repair) error {
 		rows = append(rows, [2]string{outcomeLabel(hole.Recovered, "recovered", "lost"), describeHole(hole)})
 	}
 	if r.LostWAL {
-		rows = append(rows, [2]string{"lost", "any records that only the write-ahead log contained, usually those of the last 10 seconds before the crash"})
+		rows = append(rows, [2]string{"lost", "any records that only the write-ahead log contained and that were not intact there, usually from the last 10 seconds before the crash"})
 	}
 	view := repairedView{DryRun: r.DryRun, Damaged: append([]string{}, r.Damaged...), Ranges: append([]filestore.Hole{}, r.Holes...)}
 	err := a.printObject(view, rows)
@@ -145,6 +150,22 @@ func (a *app) showRepair(r *backup.Repair) error {
 		}
 	}
 	return err
+}
+
+// explainLostWAL prints what the operator must still do after the repair of a write-ahead log.
+func (a *app) explainLostWAL(r *backup.Repair, target *archiveFlags) {
+	a.notify("an entity whose newest events were lost with the write-ahead log continues from its earlier state, without an error")
+	flags := "--archive " + suggest.Quote(target.path)
+	if r.Bucket != "" {
+		flags += " --bucket " + suggest.Quote(r.Bucket)
+	}
+	if dir, ok := directoryOf(target.path); ok {
+		if _, err := dir.RedisURL(datadir.Options{}); err == nil { // only the in-process Redis needs no URL
+			return
+		}
+		flags = "--data " + suggest.Quote(string(dir))
+	}
+	a.notify(`your Redis may still contain the newest records, and appends wait until those are archived again; after the repair, run "evtlog restore %s --redis URL --yes"`, flags)
 }
 
 func describeHole(h filestore.Hole) string {

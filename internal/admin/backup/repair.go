@@ -102,8 +102,10 @@ func (r *Repair) replaceFile(ctx context.Context, path, rebuilt string) error {
 		return err
 	}
 	defer damaged.Close()
-	if err := os.Remove(rebuilt); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, leftover := range []string{rebuilt, filestore.WALPath(rebuilt)} {
+		if err := os.Remove(leftover); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	file, err := filestore.Open(rebuilt)
 	if err != nil {
@@ -172,6 +174,13 @@ func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *fi
 		if err := r.indexBucket(ctx, file, stream); err != nil {
 			return err
 		}
+	}
+	if damaged.LostWAL && r.Backup.Archive != nil {
+		recovered, err := continueFrom(ctx, Store{Archive: file, Bucket: r.Bucket, S3: r.S3}, r.Backup)
+		if err != nil {
+			return fmt.Errorf("cannot take the newest records from the backup (nothing was changed): %w; pass an intact backup of this archive, or omit --from", err)
+		}
+		damaged.Holes = append(damaged.Holes, recovered...)
 	}
 	_, err = file.Verify(ctx)
 	return err

@@ -262,14 +262,18 @@ func (s *Salvage) copyEnds() error {
 	return nil
 }
 
-// copyWAL copies the blocks in the write-ahead log, up to any damage.
+// copyWAL copies the intact blocks in the write-ahead log. A block that does not continue its stream reveals
+// the IDs in the damaged frames before it, but not their keys.
 func (s *Salvage) copyWAL() error {
 	stored, err := s.old.storedCheckpoint()
 	if err != nil {
 		return err
 	}
-	contents, readErr := wal.Read(s.old.wal.path, stored)
-	for _, data := range contents.Entries {
+	entries, err := wal.Salvage(s.old.wal.path, stored)
+	if err != nil {
+		return err
+	}
+	for _, data := range entries {
 		b, err := parseLogged(data)
 		if err != nil {
 			return err
@@ -277,6 +281,12 @@ func (s *Salvage) copyWAL() error {
 		stream, err := s.stream(b.Stream)
 		if err != nil {
 			return err
+		}
+		if stream.Watermark.Less(b.Prev) {
+			s.LostWAL = true
+			if err := s.fillHole(stream, b.Prev, b.Last); err != nil {
+				return err
+			}
 		}
 		if stream.Watermark != b.Prev {
 			return errDiscontinuous
@@ -286,7 +296,8 @@ func (s *Salvage) copyWAL() error {
 			return err
 		}
 	}
-	return readErr
+	_, err = wal.Read(s.old.wal.path, stored)
+	return err
 }
 
 // ends returns the old file's streams. Without the index, it returns only the names of those that
@@ -322,21 +333,27 @@ func (s *Salvage) replaceBlock(stream *archive.Stream) error {
 	if !s.hasIndex {
 		return s.old.corrupt(0, "both the log and its index are damaged")
 	}
-	hole := Hole{Stream: stream.Name, After: stream.Watermark}
-	var newest evtid.ID
+	var last, newest evtid.ID
 	err := s.old.view(func(tx *bbolt.Tx) (err error) {
 		index := tableOf(tx, bucketIndex).Cursor()
 		newest, _, err = newestBlock(index, stream.Name)
 		if err != nil {
 			return err
 		}
-		k, b := index.Seek(indexKey(stream.Name, hole.After.Next()))
-		hole.To, _, err = decodeIndex(indexPrefix(stream.Name), k, b)
+		k, b := index.Seek(indexKey(stream.Name, stream.Watermark.Next()))
+		last, _, err = decodeIndex(indexPrefix(stream.Name), k, b)
 		return err
 	})
 	if err != nil {
 		return err
 	}
+	return s.fillHole(stream, last, newest)
+}
+
+// fillHole advances a stream to the ID to, with a copy of the records or else with a gap. newest is the
+// stream's newest known ID.
+func (s *Salvage) fillHole(stream *archive.Stream, to, newest evtid.ID) error {
+	hole := Hole{Stream: stream.Name, After: stream.Watermark, To: to}
 	records, err := s.find(*stream, archive.Range{After: hole.After, To: hole.To})
 	if err != nil {
 		return err

@@ -100,15 +100,18 @@ func TestOpenRejectsALogThatDoesNotMatchAndSalvageReportsIt(t *testing.T) {
 		files
 		reason   string
 		salvaged int
+		holes    []Hole
 	}{
-		{files{newer.archive, nil}, "is missing", 30},
-		{files{newer.archive, foreign.log}, "belongs to another", 30},
-		{files{newer.archive, older.log}, "is older", 30},
-		{files{newer.archive, newer.log[:wal.PageSize]}, "is truncated", 30},
-		{files{newer.archive, damaged}, "has a damaged frame", 31},
-		{files{older.archive, newer.log}, "is newer", 10},
-		{files{beforeDrop.archive, newer.log}, "is newer", 30},
-		{files{filesOf(t, stranger.path).archive, newer.log}, "belongs to another", 20},
+		{files{newer.archive, nil}, "is missing", 30, nil},
+		{files{newer.archive, foreign.log}, "belongs to another", 30, nil},
+		{files{newer.archive, older.log}, "is older", 30, nil},
+		{files{newer.archive, newer.log[:wal.PageSize]}, "is truncated", 30, nil},
+		{files{newer.archive, newer.log[:len(newer.log)-100]}, "is truncated", 33, nil},
+		{files{newer.archive, slices.Concat([]byte("X"), newer.log[1:])}, "is truncated or has a damaged header", 33, nil},
+		{files{newer.archive, damaged}, "has a damaged frame", 33, []Hole{{Stream: feed, After: id(31), To: id(32)}}},
+		{files{older.archive, newer.log}, "is newer", 33, nil},
+		{files{beforeDrop.archive, newer.log}, "is newer", 33, nil},
+		{files{filesOf(t, stranger.path).archive, newer.log}, "belongs to another", 20, nil},
 	} {
 		path := c.save(t)
 		for _, open := range []func(string) (*Store, error){Open, OpenReadOnly} {
@@ -118,7 +121,14 @@ func TestOpenRejectsALogThatDoesNotMatchAndSalvageReportsIt(t *testing.T) {
 			}
 		}
 		rebuilt, s := salvage(t, path)
-		wantRecords(t, rebuilt, feed, c.salvaged)
+		if !slices.Equal(s.Holes, c.holes) {
+			t.Errorf("a log that %s leaves the holes %v", c.reason, s.Holes)
+		}
+		if c.holes == nil {
+			wantRecords(t, rebuilt, feed, c.salvaged)
+		} else if got, err := read(rebuilt, feed, archive.Range{Reverse: true}); !errors.Is(err, evtlog.ErrGap) || !sameRecords(got, archivetest.Records(c.salvaged, c.salvaged)) {
+			t.Errorf("after the hole, read %v, %v", got, err)
+		}
 		if !s.LostWAL {
 			t.Errorf("the salvage does not report a log that %s", c.reason)
 		}

@@ -82,6 +82,9 @@ func TestResumedLogKeepsItsEntriesAndWipesReleasedOnes(t *testing.T) {
 	if c.End != end || !equal(c.Entries, slices.Concat(vectorEntries, entries("new"))) {
 		t.Errorf("read %.10q up to position %d", c.Entries, c.End)
 	}
+	if got, err := Salvage(path, vectorCheckpoint); !equal(got, c.Entries) {
+		t.Errorf("salvaged %.10q, %v", got, err)
+	}
 }
 
 func TestDamageIsAnErrorExceptInTheLastFrame(t *testing.T) {

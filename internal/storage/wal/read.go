@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -40,8 +41,7 @@ type Contents struct {
 // Read returns the entries after the checkpoint that an archive file has stored, and ignores a torn last
 // frame. It changes nothing. If stored.Salt is 0, Read only checks that any file at path can be discarded.
 //
-// If the log is missing, is damaged or does not match the checkpoint, the error is an [UnusableError]. The
-// entries before a damaged frame are returned together with that error.
+// If the log is missing, is damaged or does not match the checkpoint, the error is an [UnusableError].
 func Read(path string, stored Checkpoint) (Contents, error) {
 	file, err := readFile(path)
 	isMissing := errors.Is(err, fs.ErrNotExist)
@@ -54,6 +54,31 @@ func Read(path string, stored Checkpoint) (Contents, error) {
 		return Contents{}, errMissing
 	}
 	return decode(file, stored)
+}
+
+// Salvage returns the entries of every valid frame after the checkpoint, oldest first, even if [Read] rejects
+// the log. Entries may be missing before, between and after the returned entries.
+func Salvage(path string, stored Checkpoint) (entries [][]byte, _ error) {
+	file, err := readFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	pages := len(file)/PageSize - 1
+	if pages < 1 {
+		return nil, nil
+	}
+	ring := bytes.Repeat(file[PageSize:][:pages*PageSize], 2) // a frame may wrap around
+	var frames []frame
+	for page := range pages {
+		if f, ok := decodeFrame(ring[page*PageSize:], stored.Salt); ok && f.position >= stored.Position {
+			frames = append(frames, f)
+		}
+	}
+	slices.SortFunc(frames, func(a, b frame) int { return cmp.Compare(a.position, b.position) })
+	for _, f := range frames {
+		entries = append(entries, f.entries...)
+	}
+	return entries, nil
 }
 
 func readFile(path string) ([]byte, error) {
@@ -96,7 +121,7 @@ func decode(file []byte, stored Checkpoint) (Contents, error) {
 			continue
 		}
 		if f.position != c.End {
-			return c, errFrame
+			return Contents{}, errFrame
 		}
 		c.Entries = append(c.Entries, f.entries...)
 		c.End = f.end()
