@@ -19,6 +19,7 @@ type rule struct {
 // These are the names of the rules that other files refer to.
 const (
 	present         = "an acknowledged record is in the log, where the reply said"
+	noHang          = "no process ends or hangs because of a fault"
 	single          = "no record is in the log twice"
 	everyLoss       = "the process that appended a lost record reports it"
 	trueLosses      = "a report of a loss is true, and has a cause"
@@ -65,7 +66,7 @@ const (
 
 // rules are the promises of evtlog that the chaos test checks.
 var rules = []rule{
-	{"no process ends or hangs because of a fault", alive, true},
+	{noHang, alive, true},
 	{evidence, evidenceIsThere, false},
 	{present, both(acknowledgedIsThere), false},
 	{keptCommits, ifCommit(commitsAreKept), false},

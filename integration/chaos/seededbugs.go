@@ -52,8 +52,9 @@ var sourceBugs = map[string]sourceBug{
 		return strings.Replace(b.String(), "master_replid:", "no_such_field:", 1)
 	}
 	TEXT`},
-	// The epoch check ignores the marker group, and so misses a deletion of the stream's key.
-	"no-marker-check": {everyGroup, "internal/redis/redislog/scripts.go", "for line := range strings.Lines(string(text)) {", `TEXT
+	// The epoch check ignores the marker group, and so misses a deletion of the stream's key. Reads and
+	// erasures then fail until something else creates that key again.
+	"no-marker-check": {noHang, "internal/redis/redislog/scripts.go", "for line := range strings.Lines(string(text)) {", `TEXT
 	if ON {
 		line = strings.Replace(line, " or not has_marker(live)", "", 1)
 	}`},
