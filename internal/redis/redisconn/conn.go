@@ -258,8 +258,20 @@ func (c *Conn) Err() error { return c.err }
 func (c *Conn) Close() error {
 	c.closed.Store(true)
 	c.client.conns.Delete(c)
+	shutDown(c.socket.Conn)
 	_ = c.socket.Close()
 	return nil
+}
+
+// shutDown tells the server that a connection has ended. Closing it does not, while a child process that is just
+// starting shares the descriptor. Redis would then still deliver records to a blocked read. TLS has its own message.
+func shutDown(conn net.Conn) {
+	switch conn := conn.(type) {
+	case *net.TCPConn:
+		_ = conn.CloseWrite()
+	case *net.UnixConn:
+		_ = conn.CloseWrite()
+	}
 }
 
 const (
