@@ -56,12 +56,12 @@ func TestPublishedClaimsMatchRecordedRuns(t *testing.T) {
 	all := recorded(t)
 	ratioOf := func(row string) float64 { return all.row(row).Ratio }
 	for claim, holds := range map[string]bool{
-		"JetStream answers a single caller sooner":     ratioOf("embedded-latency") > 1,
+		"evtlog has the highest synced throughput":     min(ratioOf("embedded-commands"), ratioOf("embedded-commands-vs-batched")) > 1,
 		"SQLite answers a single caller sooner":        ratioOf("embedded-latency-vs-sqlite") > 1,
 		"evtlog is faster with your own Redis":         ratioOf("pipeline") > 1,
 		"JetStream is faster if evtlog writes Parquet": ratioOf("pipeline-parquet") < 1,
-		"SQLite is faster with batches":                ratioOf("embedded-commands-vs-batched") < 1,
-		"embedded JetStream is faster by default":      ratioOf("embedded-commands-vs-default") < 1,
+		"batched SQLite is faster on a slow disk":      ratioOf("embedded-slow-disk") < 1,
+		"JetStream answers sooner by default":          ratioOf("embedded-latency-vs-default") > 1,
 		"the JetStream server is faster by default":    ratioOf("serve-post-vs-default") < 1,
 	} {
 		if !holds {
