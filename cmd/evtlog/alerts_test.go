@@ -197,7 +197,7 @@ func (d *deployment) pauseGroup(group string) {
 		d.t.Fatal(err)
 	}
 	defer rt.Stop(context.Background())
-	stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", ReadOnly: true})
+	stream, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", ReadOnly: true, ExternalArchive: true})
 	if err != nil {
 		d.t.Fatal(err)
 	}
