@@ -233,7 +233,7 @@ func TestLease(t *testing.T) {
 	acquire("a", true)
 }
 
-// TestLeaseHasOneHolder: of many members at once, one gets it.
+// TestLeaseHasOneHolder: of many concurrent members, one gets the lease.
 func TestLeaseHasOneHolder(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)

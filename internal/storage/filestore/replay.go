@@ -72,7 +72,8 @@ func (store *Store) storedCheckpoint() (c wal.Checkpoint, err error) {
 // replay loads the tail from the log that a crash has left, and continues that log unless the Store is
 // read-only. It writes nothing until the whole log has been accepted.
 func (store *Store) replay() error {
-	// A killed process may have left its last transaction unsynced. Not every system lets a reader sync.
+	// A killed process may have left its last transaction unsynced. Some operating systems cannot
+	// sync a file that is open only for reading.
 	if err := store.db.Sync(); err != nil && !store.db.IsReadOnly() {
 		return store.fail(err)
 	}

@@ -87,7 +87,8 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
-	// A killed process may have left its last frame unsynced. Not every system lets a reader sync.
+	// A killed process may have left its last frame unsynced. Some operating systems cannot
+	// sync a file that is open only for reading.
 	_ = file.Sync()
 	var content bytes.Buffer
 	_, err = content.ReadFrom(io.LimitReader(file, (1+MaxPages)*PageSize+1))
