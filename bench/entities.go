@@ -67,7 +67,7 @@ func measureMoves(n int, newMove func(context.Context, *runtime.Stream) (func() 
 
 func measureEntityCommands(n int) measurement {
 	return measureMoves(n, func(ctx context.Context, log *runtime.Stream) (func() error, error) {
-		boards, err := entity.Start(ctx, log, entity.Config[board, any]{Apply: (*board).apply, Types: moveTypes, Snapshot: "1"})
+		boards, err := entity.Start(ctx, log, entity.Config[board, any]{Apply: (*board).apply, Types: moveTypes, Version: "1"})
 		return func() error {
 			_, err := boards.Do(ctx, hotKey, move)
 			return err

@@ -22,7 +22,7 @@ func dirWithSnapshots(t *testing.T) string {
 	}
 	defer rt.Stop(ctx)
 	stream := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "game/scores"})
-	scores := evtlogtest.Entities(t, stream, entity.Config[int, int]{Snapshot: "1", Apply: func(*int, int) {}})
+	scores := evtlogtest.Entities(t, stream, entity.Config[int, int]{Version: "1", Apply: func(*int, int) {}})
 	for _, key := range []string{"ada", "ada", "bob", "bob"} {
 		if _, err := scores.Do(ctx, key, func(int) ([]int, error) { return make([]int, 500), nil }); err != nil {
 			t.Fatal(err)

@@ -20,7 +20,7 @@ var postings = evtlog.Types[posting]{"posted": {}}
 // and rebuilt.
 func (s *system) startAccounts(ctx context.Context, observe func(entry)) (err error) {
 	s.accounts, err = entity.Start(ctx, s.stream(ledgerStream), entity.Config[account, posting]{
-		Apply: applyAndReportSnapshots(observe), Types: postings, Snapshot: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
+		Apply: applyAndReportSnapshots(observe), Types: postings, Version: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
 	})
 	return err
 }

@@ -65,7 +65,7 @@ type counters struct {
 }
 
 func (c *counters) startEntities(ctx context.Context) (err error) {
-	c.entities, err = entity.Start(ctx, c.stream, entity.Config[int, int]{Snapshot: "1", Apply: func(sum *int, n int) {
+	c.entities, err = entity.Start(ctx, c.stream, entity.Config[int, int]{Version: "1", Apply: func(sum *int, n int) {
 		c.applied.Add(1)
 		*sum += n
 	}})

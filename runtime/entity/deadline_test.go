@@ -177,7 +177,7 @@ func TestKeyWithoutRecordsHasNoDeadline(t *testing.T) {
 func TestOnlyChangesOfTheDeadlineAreMarked(t *testing.T) {
 	t.Parallel()
 	cfg := countdownConfig()
-	cfg.Snapshot, cfg.MaxActive = "1", 1
+	cfg.Version, cfg.MaxActive = "1", 1
 	c := startCountdowns(t, ageable(t, runtime.StreamConfig{}), cfg)
 	pending := countdown{At: time.Unix(4e9, 0).UTC(), Left: 1}
 	filler := append(make([]countdown, snapshotEvery/2-1), pending)

@@ -53,7 +53,7 @@ func TestKeyWithMissingFirstRecordsReturnsErrGap(t *testing.T) {
 		},
 	}
 	for name, stream := range streams {
-		for place, cfg := range map[string]config{"in memory": {}, "in the log": {MaxActive: 1}, "in a snapshot": {MaxActive: 1, Snapshot: "1"}} {
+		for place, cfg := range map[string]config{"in memory": {}, "in the log": {MaxActive: 1}, "in a snapshot": {MaxActive: 1, Version: "1"}} {
 			t.Run(name+", "+place, func(t *testing.T) {
 				t.Parallel()
 				p := onTestClock(t, stream(), cfg)
@@ -64,7 +64,7 @@ func TestKeyWithMissingFirstRecordsReturnsErrGap(t *testing.T) {
 				p.do("cut", deposit(1))
 				p.appendPlain("plain")
 				p.do("idle", deposit(7))
-				if cfg.Snapshot != "" {
+				if cfg.Version != "" {
 					p.fill("cut", snapshotEvery)
 				}
 				p.wantBalance("plain", 2)

@@ -26,7 +26,7 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-var withSnapshots = config{Snapshot: "1", MaxActive: 1}
+var withSnapshots = config{Version: "1", MaxActive: 1}
 
 // snapshotKey follows docs/contributing/formats/wire.md.
 func snapshotKey(key string) string {
@@ -89,7 +89,7 @@ func TestASnapshotOfAnotherTypeIsIgnored(t *testing.T) {
 	check(t, p.stream.Close(wait.Context(t)))
 	type account struct{ Balance, Events, Deposits int }
 	accounts, err := entity.Start(t.Context(), evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: streamName}), entity.Config[account, event]{
-		Apply: func(a *account, _ event) { a.Deposits++ }, Types: eventTypes, Snapshot: "1",
+		Apply: func(a *account, _ event) { a.Deposits++ }, Types: eventTypes, Version: "1",
 	})
 	check(t, err)
 	if a, _, err := accounts.State(t.Context(), "ada"); a.Deposits != snapshotEvery || err != nil {
@@ -105,7 +105,7 @@ func TestSnapshotSkipsLossyOrOversizedState(t *testing.T) {
 	srv := redistest.Start(t)
 	stream := startRuntime(t, srv.URL(), runtime.StreamConfig{}).Stream(streamName)
 	all, err := entity.Start(t.Context(), stream, entity.Config[notes, int]{
-		Snapshot: "1",
+		Version: "1",
 		Apply: func(n *notes, size int) {
 			n.ByName = map[string]string{}
 			if size > 0 {
@@ -172,7 +172,7 @@ func TestASnapshotInFlightDoesNotOutliveItsRecords(t *testing.T) {
 		srv := redistest.Start(t)
 		remover := startProcess(t, srv.URL(), c.stream, config{})
 		stream := startRuntime(t, srv.URL(), c.stream).Stream(streamName)
-		accounts, err := entity.Start(t.Context(), stream, entity.Config[slowAccount, event]{Apply: (*slowAccount).apply, Types: eventTypes, Snapshot: "1"})
+		accounts, err := entity.Start(t.Context(), stream, entity.Config[slowAccount, event]{Apply: (*slowAccount).apply, Types: eventTypes, Version: "1"})
 		check(t, err)
 		remover.fill("ada", snapshotEvery)
 		result := make(chan error, 1)

@@ -89,7 +89,7 @@ func startBank(ctx context.Context, rt *runtime.Runtime) (b *bank, err error) {
 	b = &bank{branches: map[evtlog.StreamName]*entity.Entities[int, posting]{}}
 	for _, name := range branches {
 		b.branches[name], err = entity.Start(ctx, rt.Stream(name), entity.Config[int, posting]{
-			Apply: func(balance *int, p posting) { *balance += p.Cents }, Snapshot: "1",
+			Apply: func(balance *int, p posting) { *balance += p.Cents }, Version: "1",
 		})
 		if err != nil {
 			return nil, err
