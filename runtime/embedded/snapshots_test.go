@@ -261,19 +261,6 @@ func TestNoSnapshotExistsWhileItsRecordsAreErased(t *testing.T) {
 	wantSnapshots(t, dir, 1)
 }
 
-func TestExpiryRemovesSnapshotsInAProgramWithoutEntities(t *testing.T) {
-	t.Parallel()
-	dir := dirWithSnapshot(t)
-	_, rt := startDirectory(t, dir, datadir.Serve)
-	s, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, ReadOnly: true})
-	check(t, err)
-	check(t, s.Admin().ChangeSettings(wait.Context(t), runtime.Settings{Expire: time.Second}))
-	check(t, s.Close(wait.Context(t)))
-	_, err = rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream, Expire: time.Second})
-	check(t, err)
-	wait.For(t, "the removal of the snapshot", func() bool { return len(snapshotFiles(t, dir)) == 0 })
-}
-
 func TestOnlyARestoreRemovesSnapshotsAtTheStart(t *testing.T) {
 	t.Parallel()
 	dir := dirWithSnapshot(t)

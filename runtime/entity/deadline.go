@@ -94,23 +94,6 @@ func (d *draft[S, E]) updateDeadline() {
 
 func (d *draft[S, E]) isOverdue() bool { return !d.deadline.IsZero() && !d.deadline.After(d.now) }
 
-// checkExpiry rejects a command that has changed the deadline from previous to a time at which the
-// state can no longer be rebuilt, so that the deadline would never fire.
-func (d *draft[S, E]) checkExpiry(previous time.Time) error {
-	if d.expire == 0 || d.deadline.Equal(previous) {
-		return nil
-	}
-	created := d.now
-	if d.base.count > 0 {
-		created = d.base.first.Time()
-	}
-	expiry := created.Add(d.expire)
-	if d.deadline.Before(expiry) {
-		return nil
-	}
-	return fmt.Errorf("the deadline %s would never fire, because the key's first record expires at %s; choose an earlier deadline, or raise the stream's Expire", formatTime(d.deadline), formatTime(expiry))
-}
-
 // markDeadline adds a mark to the draft's last record if the deadline has changed. It compares the new
 // deadline with both the key's last mark and the deadline of the previous state, because the
 // scheduler's timer may be set to either time. The two times can differ if the key has a record that

@@ -195,18 +195,6 @@ func TestOnlyChangesOfTheDeadlineAreMarked(t *testing.T) {
 	}
 }
 
-func TestDeadlineBeyondTheExpiryOfItsKeyIsRejected(t *testing.T) {
-	t.Parallel()
-	c := startCountdowns(t, ageable(t, runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: 10 * day}), countdownConfig())
-	in := func(d time.Duration) countdown { return countdown{At: c.rt.Now().Add(d), Left: 1} }
-	wantErrorContaining(t, c.set("ada", in(11*day)), "would never fire")
-	check(t, c.set("ada", in(9*day)))
-	evtlogtest.Age(t, c.rt, 6*day)
-	wantErrorContaining(t, c.set("ada", in(5*day)), "would never fire")
-	check(t, c.set("ada", countdown{}))
-	c.wantRecords(2)
-}
-
 // An append that the log rejects would also fail the other commands in it.
 func TestSizeLimitOfACommandIncludesItsCauseAndDeadline(t *testing.T) {
 	t.Parallel()

@@ -23,10 +23,9 @@ type draft[S, E any] struct {
 	// base is the entity's version before this draft.
 	base *version[S]
 
-	// now is the time with which deadlines are compared, and expire is the stream's Expire setting.
-	now    time.Time
-	expire time.Duration
-	// removedThrough is the newest ID at which a record of the key may have expired or been trimmed.
+	// now is the time with which deadlines are compared.
+	now time.Time
+	// removedThrough is the newest ID at which a record of the key may have been trimmed or lost.
 	removedThrough evtlog.ID
 	// deadline and baseDeadline are the deadlines of state and of base.
 	deadline, baseDeadline time.Time
@@ -47,7 +46,7 @@ type draft[S, E any] struct {
 func (h *history[S, E]) newDraft(t *turn[S, E]) *draft[S, E] {
 	return &draft[S, E]{
 		cfg: &h.cfg, key: h.key, state: h.state, base: new(h.version),
-		now: t.now, expire: h.log.Expire(), entities: h.Entities,
+		now: t.now, entities: h.Entities,
 		removedThrough: evtid.Later(h.removedThrough, h.checkedRemovals.Through),
 		decisions:      make([]decision[S, E], 0, len(t.calls)),
 	}
@@ -137,13 +136,12 @@ func (d *draft[S, E]) addCommand(c *call[S, E]) error {
 		d.full = true
 		return nil
 	}
-	previous := d.deadline
 	d.apply(encoded)
 	if c.isEffect() {
 		d.addCause(c.cause)
 	}
 	d.addDecision(decision[S, E]{call: c, events: events})
-	return d.checkExpiry(previous)
+	return nil
 }
 
 // apply adds events to the draft. Applying them before the append ensures that an event that makes

@@ -65,7 +65,7 @@ var (
 //
 // DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
 //
-//   - [evtlog.ErrGap]: d is so old that an earlier effect may have expired or been trimmed. A retry
+//   - [evtlog.ErrGap]: d is so old that an earlier effect may have been trimmed or lost. A retry
 //     cannot succeed, so return [evtlog.Dead] from the handler instead of this error.
 //   - [evtlog.ErrNotArchived]: d is no longer in its stream, for example because Redis lost it.
 //   - [evtlog.ErrTooLarge]: the key already has 64 other pairs of source stream and effect name.

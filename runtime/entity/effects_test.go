@@ -422,20 +422,25 @@ func TestDoForRecreatesAnErasedKeyUnlessTheCommandRefuses(t *testing.T) {
 	p.wantBalance("ada", 1)
 }
 
-func TestDoForReturnsErrGapIfTheEffectMayHaveExpired(t *testing.T) {
+func TestDoForReturnsErrGapIfTheEffectMayHaveBeenRemoved(t *testing.T) {
 	t.Parallel()
-	store := evtlogtest.NewArchive()
-	p := onTestClock(t, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Expire: day}, withSnapshots)
+	stream := runtime.StreamConfig{Name: streamName, Archive: evtlogtest.NewArchive(), Retention: evtlog.Keep{For: day, Exact: true}}
+	p := onTestClock(t, stream, withSnapshots)
+	restart := func() {
+		check(t, p.stream.Close(wait.Context(t)))
+		p = startEntities(t, p.rt, evtlogtest.Open(t, p.rt, stream), withSnapshots)
+	}
 	payments := p.openPayments(runtime.StreamConfig{})
 	old := pay(t, payments, 1)[0]
 	p.creditAll(old)
 	evtlogtest.Age(t, p.rt, 2*day)
+	check(t, stream.Archive.Drop(t.Context(), streamName, archive.Floor{Deleted: evtlogtest.Records(t, p.stream)[0].ID}))
+	restart()
 	wantError(t, p.credit(t.Context(), old), evtlog.ErrGap)
 
-	// Without Expire and without a replay, only the snapshot knows that records are missing.
+	// Without a replay, only the snapshot knows that records are missing.
 	p.fill("ada", snapshotEvery)
-	check(t, p.stream.Close(wait.Context(t)))
-	p = startEntities(t, p.rt, evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: streamName, Archive: store, Durability: runtime.Batch(10_000)}), withSnapshots)
+	restart()
 	p.wantRebuild("ada", snapshotEvery, 0)
 	wantError(t, p.credit(t.Context(), old), evtlog.ErrGap)
 	p.creditAll(pay(t, payments, 1)...)

@@ -44,51 +44,41 @@ func (p *process) appendPlain(key string) evtlog.ID {
 
 func TestKeyWithMissingFirstRecordsReturnsErrGap(t *testing.T) {
 	t.Parallel()
-	streams := map[string]func() runtime.StreamConfig{
-		"expired": func() runtime.StreamConfig {
-			return runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: 10 * day}
-		},
-		"trimmed": func() runtime.StreamConfig {
-			return runtime.StreamConfig{Retention: evtlog.Keep{For: 10 * day, Exact: true}}
-		},
-	}
-	for name, stream := range streams {
-		for place, cfg := range map[string]config{"in memory": {}, "in the log": {MaxActive: 1}, "in a snapshot": {MaxActive: 1, Version: "1"}} {
-			t.Run(name+", "+place, func(t *testing.T) {
-				t.Parallel()
-				p := onTestClock(t, stream(), cfg)
-				p.do("cut", deposit(1))
-				p.do("gone", deposit(1))
-				p.appendPlain("plain")
-				evtlogtest.Age(t, p.rt, 6*day)
-				p.do("cut", deposit(1))
-				p.appendPlain("plain")
-				p.do("idle", deposit(7))
-				if cfg.Version != "" {
-					p.fill("cut", snapshotEvery)
-				}
-				p.wantBalance("plain", 2)
-				p.evict()
+	for place, cfg := range map[string]config{"in memory": {}, "in the log": {MaxActive: 1}, "in a snapshot": {MaxActive: 1, Version: "1"}} {
+		t.Run(place, func(t *testing.T) {
+			t.Parallel()
+			p := onTestClock(t, runtime.StreamConfig{Retention: evtlog.Keep{For: 10 * day, Exact: true}}, cfg)
+			p.do("cut", deposit(1))
+			p.do("gone", deposit(1))
+			p.appendPlain("plain")
+			evtlogtest.Age(t, p.rt, 6*day)
+			p.do("cut", deposit(1))
+			p.appendPlain("plain")
+			p.do("idle", deposit(7))
+			if cfg.Version != "" {
+				p.fill("cut", snapshotEvery)
+			}
+			p.wantBalance("plain", 2)
+			p.evict()
 
-				evtlogtest.Age(t, p.rt, 6*day)
-				for _, key := range []string{"cut", "cut", "plain", "plain"} {
-					_, err := p.Do(t.Context(), key, deposit(1))
-					wantError(t, err, evtlog.ErrGap)
-					wantError(t, p.stateError(key), evtlog.ErrGap)
-					if !strings.Contains(err.Error(), "if the stream has a bucket") {
-						t.Errorf("the error advises an erasure that may be impossible: %v", err)
-					}
+			evtlogtest.Age(t, p.rt, 6*day)
+			for _, key := range []string{"cut", "cut", "plain", "plain"} {
+				_, err := p.Do(t.Context(), key, deposit(1))
+				wantError(t, err, evtlog.ErrGap)
+				wantError(t, p.stateError(key), evtlog.ErrGap)
+				if !strings.Contains(err.Error(), "if the stream has a bucket") {
+					t.Errorf("the error advises an erasure that may be impossible: %v", err)
 				}
-				p.do("idle", withdraw(7))
-				p.wantBalance("gone", 0)
-				p.do("gone", deposit(3))
-				p.evict()
-				p.wantBalance("gone", 3)
+			}
+			p.do("idle", withdraw(7))
+			p.wantBalance("gone", 0)
+			p.do("gone", deposit(3))
+			p.evict()
+			p.wantBalance("gone", 3)
 
-				evtlogtest.Age(t, p.rt, 6*day)
-				p.wantBalance("cut", 0)
-			})
-		}
+			evtlogtest.Age(t, p.rt, 6*day)
+			p.wantBalance("cut", 0)
+		})
 	}
 }
 
@@ -293,7 +283,7 @@ func TestCommitStateDropsAnUndoneEventBeforeAPlainAppend(t *testing.T) {
 func TestActiveKeyWorksWhileArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000), Expire: day}, config{})
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}, config{})
 	p.wantWritten("ada", "r1", emit(deposited{1}, deposited{1}))
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is down") })

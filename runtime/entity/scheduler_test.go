@@ -448,17 +448,13 @@ func TestEraseStopsARepeatingDeadline(t *testing.T) {
 	}
 }
 
-func TestSchedulerDropsTheDeadlineOfAPartlyExpiredKey(t *testing.T) {
+func TestSchedulerDropsTheDeadlineOfAPartlyTrimmedKey(t *testing.T) {
 	t.Parallel()
-	stream := commitTo(evtlogtest.NewArchive())
-	stream.Expire = 24 * time.Hour
+	stream := runtime.StreamConfig{Retention: evtlog.Keep{For: day, Exact: true}}
 	b := openBells(t, evtlogtest.Start(t, quietConfig()), stream, bellConfig{})
 	b.set("ada", bell{})
 	evtlogtest.Age(t, b.rt, 20*time.Hour)
-	fields, err := evtlog.Marshal(bell{At: b.rt.Now().Add(10 * time.Hour)})
-	check(t, err)
-	_, err = b.stream.Key("ada").Append(t.Context(), fields...) // a command may not set such a deadline
-	check(t, err)
+	b.set("ada", bell{At: b.rt.Now().Add(10 * time.Hour)})
 	for range 2 {
 		b.drain()
 		evtlogtest.Age(t, b.rt, 6*time.Hour)

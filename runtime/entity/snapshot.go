@@ -24,7 +24,7 @@ import (
 // memory, a snapshot becomes invalid when its first or last record is removed from the log.
 const (
 	snapshotEvery    = 1000 // events
-	maxSnapshotTTL   = 30 * 24 * time.Hour
+	snapshotTTL      = 30 * 24 * time.Hour
 	maxSnapshotBytes = snapshotstore.MaxBytes
 )
 
@@ -129,24 +129,11 @@ func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
 }
 
 func (h *history[S, E]) saveSnapshot(ctx context.Context) error {
-	ttl := snapshotTTL(time.Since(h.first.Time()), h.log.Expire())
-	if ttl < time.Millisecond {
-		return nil
-	}
 	data, err := encodeSnapshot(h.version, h.snapshotVersion)
 	if err != nil {
 		return err
 	}
-	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, First: h.first, Last: h.last, Erasures: h.checkedRemovals.Erasures, TTL: ttl})
-}
-
-// snapshotTTL returns how long a snapshot may be kept without outliving its first record. age is
-// the age of that record, and expire is the stream's Expire setting.
-func snapshotTTL(age, expire time.Duration) time.Duration {
-	if expire == 0 {
-		return maxSnapshotTTL
-	}
-	return min(maxSnapshotTTL, expire-max(age, 0))
+	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, Last: h.last, Erasures: h.checkedRemovals.Erasures, TTL: snapshotTTL})
 }
 
 // shape describes the properties of a state type that matter for snapshots.

@@ -52,7 +52,7 @@ func (p *process) wantRebuild(key string, balance, events int) {
 func TestASnapshotShortensTheRebuild(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: day}, withSnapshots)
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000)}, withSnapshots)
 	p.fill("ada", snapshotEvery+3)
 	p.wantRebuild("ada", snapshotEvery+3, 3)
 
@@ -63,7 +63,7 @@ func TestASnapshotShortensTheRebuild(t *testing.T) {
 		t.Errorf("the snapshot is %s", stored)
 	}
 	ms, _ := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", snapshotKey("ada")), ":"))
-	if ttl := time.Duration(ms) * time.Millisecond; ttl <= day/2 || ttl > day {
+	if ttl := time.Duration(ms) * time.Millisecond; ttl <= 29*day || ttl > 30*day {
 		t.Errorf("the snapshot lives for %s", ttl)
 	}
 

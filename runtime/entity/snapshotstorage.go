@@ -64,5 +64,5 @@ func (d diskSnapshots) SetSnapshot(ctx context.Context, key string, s entitylog.
 	if err := d.stream.Waiters.AwaitOne(ctx, s.Last); err != nil {
 		return err
 	}
-	return d.store.Put(d.stream.Name, key, s.Erasures, s.First, s.Data)
+	return d.store.Put(d.stream.Name, key, s.Erasures, s.Data)
 }

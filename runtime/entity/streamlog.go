@@ -46,8 +46,6 @@ func (l *streamLog) Now() time.Time { return l.stream.Now() }
 
 func (l *streamLog) ReplayCheck() func(error) { return l.stream.ReplayCheck }
 
-func (l *streamLog) Expire() time.Duration { return l.stream.Expire }
-
 func (l *streamLog) Append(ctx context.Context, key string, last entitylog.LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
 	precondition := evtlog.Precondition{IfLast: &last.ID, IdempotencyKey: requestID}
 	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, ReadThrough: last.ReadThrough, Records: records, AnyRecords: true}
@@ -143,19 +141,12 @@ func (l *streamLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	return removals, nil
 }
 
-// removedThrough returns [entitylog.Removals.Through]. It avoids the archive, which may be
-// unavailable.
+// removedThrough returns [entitylog.Removals.Through].
 func (l *streamLog) removedThrough(ctx context.Context) (evtid.ID, error) {
-	s := l.stream
-	if s.Archive == nil {
-		return s.Redis.Removed(ctx)
-	}
-	if s.Expire == 0 {
+	if l.stream.Archive != nil {
 		return evtid.ID{}, nil
 	}
-	now, err := s.Redis.Time(ctx)
-	expired, _ := evtid.Before(now.Add(-s.Expire)) // zero if that is before all ids
-	return expired, err
+	return l.stream.Redis.Removed(ctx)
 }
 
 func (l *streamLog) CheckDeadlines() error {

@@ -16,8 +16,8 @@ import (
 // of all keys of a stream. Create a View with [NewView]. It is safe for concurrent use, and does no work
 // in the background, so it does not need to be closed.
 //
-// The first Read replays the whole stream, and so does the first Read after records were erased, expired
-// or were lost. For a stream that is too large for that, use a consumer group that writes to a database.
+// The first Read replays the whole stream, and so does the first Read after records were erased, trimmed
+// or lost. For a stream that is too large for that, use a consumer group that writes to a database.
 type View[V any] struct {
 	log   entitylog.Log
 	apply func(*V, evtlog.Record) error
@@ -47,8 +47,8 @@ type logStatus struct {
 
 // NewView returns a view of the events of es. Starting from the zero V, the view calls apply for each
 // event in the order of the log, and skips records without a key. Like [Config.Apply], apply must be
-// deterministic and have no side effects. If records expire, apply may see a key's later events without
-// its earlier ones. If a repair or a restore has left a gap, the view logs an error and skips the gap.
+// deterministic and have no side effects. If a repair or a restore has left a gap, the view logs an error
+// and skips the gap, so apply may see a key's later events without its earlier ones.
 func NewView[V, S, E any](es *Entities[S, E], apply func(view *V, key string, event E)) *View[V] {
 	applyRecord := func(value *V, r evtlog.Record) error {
 		if r.Key() == "" {
@@ -65,7 +65,7 @@ func NewView[V, S, E any](es *Entities[S, E], apply func(view *V, key string, ev
 }
 
 // Read brings the view up to date, and calls read with its value. The value includes the events of every
-// command that succeeded before the call, in any process. After an expiry, or an erasure by another
+// command that succeeded before the call, in any process. After an erasure by another
 // process, the value may include the removed events for up to three more seconds.
 //
 // read runs with the view locked, and receives the view's own value instead of a copy. It must not modify

@@ -81,25 +81,17 @@ func TestViewForgetsAnErasedKey(t *testing.T) {
 
 func TestViewForgetsOldRecords(t *testing.T) {
 	t.Parallel()
-	for name, stream := range map[string]runtime.StreamConfig{
-		"expired": {Archive: evtlogtest.NewArchive(), Durability: runtime.Batch(10_000), Expire: 10 * day},
-		"trimmed": {Retention: evtlog.Keep{For: 10 * day, Exact: true}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			p := onTestClock(t, stream, config{})
-			total := p.totalDeposits()
-			wantView(t, total, 0)
-			p.do("ada", deposit(1))
-			evtlogtest.Age(t, p.rt, 6*day)
-			p.do("bob", deposit(10))
-			wantView(t, total, 11)
-			evtlogtest.Age(t, p.rt, 6*day)
-			wantView(t, total, 10)
-			evtlogtest.Age(t, p.rt, 6*day)
-			wantView(t, total, 0)
-		})
-	}
+	p := onTestClock(t, runtime.StreamConfig{Retention: evtlog.Keep{For: 10 * day, Exact: true}}, config{})
+	total := p.totalDeposits()
+	wantView(t, total, 0)
+	p.do("ada", deposit(1))
+	evtlogtest.Age(t, p.rt, 6*day)
+	p.do("bob", deposit(10))
+	wantView(t, total, 11)
+	evtlogtest.Age(t, p.rt, 6*day)
+	wantView(t, total, 10)
+	evtlogtest.Age(t, p.rt, 6*day)
+	wantView(t, total, 0)
 }
 
 func TestViewForgetsRecordsThatRedisLost(t *testing.T) {

@@ -24,8 +24,6 @@ type Log interface {
 	Now() time.Time
 	// ReplayCheck returns the function that reports a state that differs from its replay, or nil outside tests.
 	ReplayCheck() func(error)
-	// Expire returns the age at which records are deleted, or zero if they never expire.
-	Expire() time.Duration
 	// CheckDeadlines returns an [*evtlog.ConfigError] if this process cannot schedule deadlines.
 	CheckDeadlines() error
 
@@ -98,13 +96,11 @@ type Snapshots interface {
 // Snapshot is the encoded state of a key.
 type Snapshot struct {
 	Data string
-	// First and Last are the IDs of the oldest and the newest record that were applied to the
-	// state.
-	First, Last evtlog.ID
+	// Last is the ID of the newest record that was applied to the state.
+	Last evtlog.ID
 	// Erasures is the value of [Removals.Erasures] at which the state was last known to be valid.
 	Erasures string
-	// TTL is how long Redis keeps the snapshot. A data directory instead keeps it until the record
-	// First expires.
+	// TTL is how long Redis keeps the snapshot. A data directory keeps it until the key is erased.
 	TTL time.Duration
 }
 
@@ -118,6 +114,6 @@ type Stats struct {
 type Removals struct {
 	// Erasures is an opaque version that changes at the end of each erasure.
 	Erasures string
-	// Through is the newest ID that may have expired, or may have been trimmed without an archive.
+	// Through is the newest ID that may have been trimmed without an archive.
 	Through evtlog.ID
 }

@@ -76,11 +76,6 @@ func (s Stream) expireRecords(ctx context.Context, cutoff evtid.ID) error {
 	if err := s.Redis.KeyIndex().DropLastIDs(ctx); err != nil {
 		return err
 	}
-	if s.Snapshots != nil {
-		if err := s.Snapshots.Expire(ctx, s.name(), through); err != nil {
-			return err
-		}
-	}
 	lagging, err := s.Redis.CatchUp().LaggingGroups(ctx)
 	if err != nil {
 		return err

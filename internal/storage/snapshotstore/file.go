@@ -14,15 +14,14 @@ import (
 	"syscall"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
-// A file consists of the magic, the ID of the oldest record, a checksum, the snapshot, and a second checksum.
-// The first checksum lets erasure and expiry trust the header without reading the whole file.
+// A file consists of the magic, a checksum, the snapshot, and a second checksum.
+// The first checksum lets an erasure recognize another key's snapshot without reading the whole file.
 const (
 	magic        = "evtsnap1"
-	headerBytes  = len(magic) + evtid.Len + sha256.Size
+	headerBytes  = len(magic) + sha256.Size
 	maxFileBytes = headerBytes + MaxBytes + sha256.Size
 
 	folderPrefix  = "stream-"
@@ -52,10 +51,9 @@ func checksum(path string, content []byte) []byte {
 	return h.Sum(nil)
 }
 
-func encode(path string, first evtid.ID, data string) []byte {
+func encode(path, data string) []byte {
 	content := make([]byte, 0, headerBytes+len(data)+sha256.Size)
 	content = append(content, magic...)
-	content = first.AppendTo(content)
 	content = append(content, checksum(path, content)...)
 	content = append(content, data...)
 	return append(content, checksum(path, content)...)
@@ -72,13 +70,9 @@ func readSnapshot(path string) ([]byte, error) {
 	return content[headerBytes:], nil
 }
 
-// readFirst returns the ID of the oldest record in a snapshot.
-func readFirst(path string) (evtid.ID, error) {
-	header, err := readVerified(path, headerBytes)
-	if err != nil {
-		return evtid.ID{}, err
-	}
-	return evtid.Parse(header[len(magic):])
+func hasValidHeader(path string) bool {
+	_, err := readVerified(path, headerBytes)
+	return err == nil
 }
 
 // readVerified reads up to limit bytes, which must end with a checksum. It returns them without the checksum.

@@ -17,7 +17,6 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/busyfile"
 )
 
@@ -33,21 +32,18 @@ type Store struct {
 	fences map[evtlog.StreamName]fence
 }
 
-// A fence rejects writes of snapshots that may contain erased, deleted or expired records of a
-// stream.
+// A fence rejects writes of snapshots that may contain erased or deleted records of a stream.
 type fence struct {
 	// removalsBegun and removalsEnded count erasures and deletions. They differ while a removal is
 	// in progress.
 	removalsBegun, removalsEnded int
-	// expiredThrough is the newest ID that has expired.
-	expiredThrough evtid.ID
 }
 
 func (f fence) generation() string { return strconv.Itoa(f.removalsEnded) }
 
-func (f fence) admits(generation string, first evtid.ID) bool {
+func (f fence) admits(generation string) bool {
 	removing := f.removalsEnded < f.removalsBegun
-	return !removing && generation == f.generation() && f.expiredThrough.Less(first)
+	return !removing && generation == f.generation()
 }
 
 // New returns the store in the folder root, which the first write creates. The store ignores snapshots
@@ -80,14 +76,14 @@ func (s *Store) Generation(stream evtlog.StreamName) string {
 	return s.fences[stream].generation()
 }
 
-// Put replaces the snapshot of a key. first is the oldest record in the snapshot, and generation is the result
+// Put replaces the snapshot of a key. generation is the result
 // of [Store.Generation] from before the records were read. Put does nothing if they may have been removed since.
-func (s *Store) Put(stream evtlog.StreamName, key, generation string, first evtid.ID, data string) error {
+func (s *Store) Put(stream evtlog.StreamName, key, generation, data string) error {
 	path := s.path(stream, key)
-	content := encode(path, first, data)
+	content := encode(path, data)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.fences[stream].admits(generation, first) {
+	if !s.fences[stream].admits(generation) {
 		return nil
 	}
 	return replaceFile(path, content)
@@ -100,9 +96,7 @@ func (s *Store) BeginErase(ctx context.Context, stream evtlog.StreamName, keys [
 	for _, key := range keys {
 		erased[s.path(stream, key)] = true
 	}
-	return s.beginRemoval(stream, func() error {
-		return s.removeMatching(ctx, stream, func(path string, _ evtid.ID) bool { return erased[path] })
-	})
+	return s.beginRemoval(stream, func() error { return s.removeErased(ctx, stream, erased) })
 }
 
 // BeginDelete is [Store.BeginErase] for all keys of a stream.
@@ -118,17 +112,6 @@ func (s *Store) beginRemoval(stream evtlog.StreamName, remove func() error) (end
 		return nil, s.removalError(err)
 	}
 	return end, nil
-}
-
-// Expire removes the snapshots that contain a record at or below through, and discards later writes of such
-// snapshots. Call it before the records are removed.
-func (s *Store) Expire(ctx context.Context, stream evtlog.StreamName, through evtid.ID) error {
-	s.updateFence(stream, func(f *fence) { f.expiredThrough = evtid.Later(f.expiredThrough, through) })
-	err := s.removeMatching(ctx, stream, func(_ string, first evtid.ID) bool { return !through.Less(first) })
-	if err != nil {
-		return s.removalError(err)
-	}
-	return nil
 }
 
 // Prune removes the snapshots of other archives, and of all streams except keep. Call it before the store is used.
@@ -162,13 +145,10 @@ func (s *Store) updateFence(stream evtlog.StreamName, update func(*fence)) {
 	s.fences[stream] = f
 }
 
-// matcher selects snapshots by their file and their oldest record.
-type matcher func(path string, first evtid.ID) bool
-
-// removeMatching removes the stream's snapshots that matches selects. It also removes every file
+// removeErased removes the stream's snapshots whose paths are in erased. It also removes every file
 // without a valid header, such as the remains of an interrupted write, because such a file could
 // contain the state of any key.
-func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, matches matcher) error {
+func (s *Store) removeErased(ctx context.Context, stream evtlog.StreamName, erased map[string]bool) error {
 	folder := s.folder(stream)
 	entries, err := readDirNoFollow(folder)
 	if isAbsent(err) {
@@ -181,7 +161,7 @@ func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, ma
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err := s.removeIfMatching(filepath.Join(folder, entry.Name()), matches); err != nil {
+		if err := s.removeIfErased(filepath.Join(folder, entry.Name()), erased); err != nil {
 			return err
 		}
 	}
@@ -201,11 +181,10 @@ func readDirNoFollow(folder string) ([]os.DirEntry, error) {
 	return os.ReadDir(folder)
 }
 
-func (s *Store) removeIfMatching(path string, matches matcher) error {
+func (s *Store) removeIfErased(path string, erased map[string]bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	first, err := readFirst(path)
-	if err == nil && !matches(path, first) {
+	if !erased[path] && hasValidHeader(path) {
 		return nil
 	}
 	return busyfile.Retry(func() error { return os.RemoveAll(path) })

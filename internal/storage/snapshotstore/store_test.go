@@ -9,15 +9,12 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 )
 
 const (
 	orders, refunds = "shop/orders", "shop/refunds"
 	label           = "LABEL"
 )
-
-var oldest, _ = evtid.Parse("EVT0TD467U8iGm")
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -30,14 +27,14 @@ func storeWith(t *testing.T, keys ...string) *Store {
 	t.Helper()
 	s := New(filepath.Join(t.TempDir(), "snapshots"), label)
 	for _, key := range keys {
-		put(t, s, orders, key, oldest)
+		put(t, s, orders, key)
 	}
 	return s
 }
 
-func put(t *testing.T, s *Store, stream evtlog.StreamName, key string, first evtid.ID) {
+func put(t *testing.T, s *Store, stream evtlog.StreamName, key string) {
 	t.Helper()
-	check(t, s.Put(stream, key, s.Generation(stream), first, "state of "+key))
+	check(t, s.Put(stream, key, s.Generation(stream), "state of "+key))
 }
 
 func read(t *testing.T, path string) []byte {
@@ -74,7 +71,7 @@ func TestFileMatchesTheTestVector(t *testing.T) {
 func TestLargestSnapshotIsReadBack(t *testing.T) {
 	t.Parallel()
 	s, want := storeWith(t, "ada"), strings.Repeat("x", MaxBytes)
-	check(t, s.Put(orders, "ada", s.Generation(orders), oldest, want))
+	check(t, s.Put(orders, "ada", s.Generation(orders), want))
 	got, err := New(s.root, label).Get(orders, "ada")
 	check(t, err)
 	if string(got) != want {
@@ -86,8 +83,8 @@ func TestDamagedOrMisplacedFileIsRejected(t *testing.T) {
 	t.Parallel()
 	s := storeWith(t, "ada", "bob")
 	otherArchive := New(s.root, "OTHER")
-	put(t, s, refunds, "ada", oldest)
-	put(t, otherArchive, orders, "ada", oldest)
+	put(t, s, refunds, "ada")
+	put(t, otherArchive, orders, "ada")
 	path := s.path(orders, "ada")
 	intact := read(t, path)
 	cases := [][]byte{
@@ -124,38 +121,28 @@ func TestWriteThatOverlapsARemovalIsDiscarded(t *testing.T) {
 	s := storeWith(t, "ada")
 	endErase, err := s.BeginErase(t.Context(), orders, []string{"ada"})
 	check(t, err)
-	put(t, s, orders, "ada", oldest)
-	put(t, s, refunds, "bob", oldest)
+	put(t, s, orders, "ada")
+	put(t, s, refunds, "bob")
 	wantOnDisk(t, s, "bob")
 
 	endDelete, err := s.BeginDelete(orders)
 	check(t, err)
 	endErase()
-	put(t, s, orders, "ada", oldest)
+	put(t, s, orders, "ada")
 	during := s.Generation(orders)
 	endDelete()
-	check(t, s.Put(orders, "ada", during, oldest, "state of ada"))
+	check(t, s.Put(orders, "ada", during, "state of ada"))
 	wantOnDisk(t, s, "bob")
 
-	put(t, s, orders, "ada", oldest)
+	put(t, s, orders, "ada")
 	wantOnDisk(t, s, "ada", "bob")
-}
-
-func TestSnapshotExpiresWithItsOldestRecord(t *testing.T) {
-	t.Parallel()
-	s := storeWith(t, "ada")
-	put(t, s, orders, "bob", oldest.Next())
-	check(t, s.Expire(t.Context(), orders, oldest))
-	put(t, s, orders, "ada", oldest)
-	put(t, s, orders, "eve", oldest.Next())
-	wantOnDisk(t, s, "bob", "eve")
 }
 
 func TestPruneRemovesOtherStreamsAndArchives(t *testing.T) {
 	t.Parallel()
 	s := storeWith(t, "ada")
-	put(t, s, refunds, "bob", oldest)
-	put(t, New(s.root, "OTHER"), orders, "eve", oldest)
+	put(t, s, refunds, "bob")
+	put(t, New(s.root, "OTHER"), orders, "eve")
 	check(t, s.Prune([]evtlog.StreamName{orders}))
 	wantOnDisk(t, s, "ada")
 }
@@ -168,7 +155,7 @@ func TestUnrelatedFilesAreLeftAlone(t *testing.T) {
 	check(t, os.WriteFile(unrelated, []byte("state of art"), 0o600))
 	check(t, os.Symlink(unrelated, filepath.Join(s.folder(orders), "part")))
 	check(t, os.Symlink(filepath.Dir(unrelated), s.folder(refunds)))
-	put(t, s, orders, "ada", oldest)
+	put(t, s, orders, "ada")
 	if _, err := s.BeginErase(t.Context(), refunds, nil); err == nil {
 		t.Error("an erasure followed a symbolic link")
 	}
