@@ -154,19 +154,21 @@ func (p process) follow() (reached func(evtlog.ID)) {
 // buffer starts a follower, and returns once the process reads each new record into memory.
 func (p process) buffer(srv *redistest.Server, writer *runtime.Stream) (reached func(evtlog.ID), last evtlog.ID) {
 	reached = p.follow()
-	watchers := func() (n int) {
-		for client := range strings.Lines(srv.Do("CLIENT", "LIST")) {
-			if strings.Contains(client, "watcher") && strings.Contains(client, "flags=b") {
-				n++
-			}
-		}
-		return n
-	}
-	before := watchers()
+	before := idleLiveReaders(srv)
 	last = put(p.t, writer, "bob")
 	reached(last)
-	wait.For(p.t, "the live reader", func() bool { return watchers() > before })
+	wait.For(p.t, "the live reader", func() bool { return idleLiveReaders(srv) > before })
 	return reached, last
+}
+
+// idleLiveReaders counts the live readers that have buffered every record, and are waiting for the next.
+func idleLiveReaders(srv *redistest.Server) (n int) {
+	for client := range strings.Lines(srv.Do("CLIENT", "LIST")) {
+		if strings.Contains(client, "watcher") && strings.Contains(client, "flags=b") {
+			n++
+		}
+	}
+	return n
 }
 
 // readMethods returns a function for every API that can read the records in (after, last]. Each
@@ -614,7 +616,7 @@ func (f manualFollower) want(id evtlog.ID) {
 
 func waitForLiveReader(t *testing.T, srv *redistest.Server) {
 	t.Helper()
-	wait.For(t, "the live reader", func() bool { return strings.Contains(srv.Do("CLIENT", "LIST"), "flags=b") })
+	wait.For(t, "the live reader", func() bool { return idleLiveReaders(srv) > 0 })
 }
 
 // restartWithoutLoss saves and restarts Redis, and waits until a live reader has reconnected.
@@ -680,11 +682,14 @@ func TestFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Durability: runtime.Batch(10_000)}
 	writer := open(t, srv.URL(), cfg)
+	put(t, writer, "bob")
+	check(t, writer.ArchiveAndTrim(ctx)) // begins the first epoch, which would otherwise reset the buffer later
 	p := serve(t, srv.URL(), runtime.StreamConfig{ReadOnly: true, ExternalArchive: true})
-	reached, _ := p.buffer(srv, writer)
+	p.buffer(srv, writer)
 	f := startFollowing(t, p.Key("ada"))
 	f.want(put(t, writer, "ada"))
-	reached(add(t, writer, 5)[4])
+	add(t, writer, 5)
+	waitForLiveReader(t, srv)
 	check(t, writer.Close(ctx))
 	cfg.Retention = evtlog.Keep{Last: 1, Exact: true}
 	writer = open(t, srv.URL(), cfg)
