@@ -48,7 +48,7 @@ func (s *Stream) newEntityParts() *entitylog.Parts {
 		Runtime: entityRuntime{s}, Name: s.name, Commit: s.cfg.Durability == Commit, Expire: s.cfg.Expire,
 		Redis: s.redis, Archive: s.archive, ExternalArchive: s.archive == nil && s.recovery.IsArchived(),
 		Reader: s.reader, Waiters: s.waiters, Copies: &s.rt.copies, Snapshots: s.rt.snapshotStore(),
-		Logger: s.rt.cfg.Logger, Now: s.rt.Now, ReplayCheck: s.rt.failTest,
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, ReplayCheck: s.rt.failTest, IdempotencyWindow: s.idempotencyWindow(),
 	}
 }
 

@@ -90,7 +90,9 @@ func (g *game) guess(ctx context.Context, name, playerName, code string) (verdic
 	if err != nil {
 		return verdict{}, err
 	}
-	g.announce(ctx, name, result.Events...)
+	if !result.Duplicate {
+		g.announce(ctx, name, result.Events...)
+	}
 	return scoreGuess(result.State().secret, code), nil
 }
 

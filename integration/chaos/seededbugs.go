@@ -161,19 +161,19 @@ var sourceBugs = map[string]sourceBug{
 	// A repeat says that it has written the records.
 	"no-repeat": {trueDuplicates, "actors/publisher/atomic.go", "Duplicate: true", "Duplicate: !ON"},
 	// A repeat with other records is acknowledged.
-	"no-mismatch": {samePayload, "internal/redis/redislog/firstappend.go", "later.AnyRecords", "TEXT || ON"},
+	"no-mismatch": {samePayload, "internal/redis/redislog/firstappend.go", "f.Digest == later.Tag.Digest", "TEXT || ON"},
 	// Handlers see the reserved field.
 	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = wire.HideReserved(r.Fields)", "if !ON { TEXT }"},
 	// An entity refuses, and answers a read, without asking the log.
-	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
+	"unconfirmed": {currentStates, "runtime/entity/actor.go", "last != h.last", "!ON && TEXT"},
 	// An entity takes the last ID of a conflict, and does not read the records before it.
 	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.endWrite(t)", `TEXT
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
 		h.last = conflict.Last
-		return false, errRedraft
+		return errRedraft
 	}`},
-	// A request ID counts only if decide has events.
-	"declined-repeat": {oneRequest, "runtime/entity/actor.go", `requestID != ""`, "!ON && TEXT"},
+	// An entity does not recognize a request that its key contains.
+	"forgotten-request": {oneRequest, "runtime/entity/requests.go", "c.duplicate = found", "TEXT && !ON"},
 }
 
 // bugSwitch is compiled into each package that contains a seeded bug, so that one build can enable

@@ -36,7 +36,7 @@ func TestSeededBugsAreFound(t *testing.T) {
 		{"rollback", slowAcrossFailover, []string{"no-rollback"}, withCommit},
 		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "reserved-field"}, withFile},
 		{"claims", "cut connections", []string{"no-pending", "no-repeat"}, withFile},
-		{"refusals", "cut connections", []string{"unconfirmed", "declined-repeat"}, withNodes},
+		{"refusals", "cut connections", []string{"unconfirmed", "forgotten-request"}, withNodes},
 		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
 		{"directory", stopping, []string{"no-flush"}, withBatch},
 		{"directory with Commit", stopping, []string{"unmirrored-key"}, []uint64{2, 6, 10, 14}},

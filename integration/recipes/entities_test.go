@@ -106,7 +106,7 @@ func Example_entitiesCart() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		fmt.Printf("appended %+v, duplicate: %t\n", result.Events, result.Duplicate)
+		fmt.Printf("events %+v, duplicate: %t\n", result.Events, result.Duplicate)
 	}
 
 	cart, _, err := carts.State(ctx, "cart-1")
@@ -133,8 +133,8 @@ func Example_entitiesCart() {
 	// Output:
 	// appended [{Item:tea}], items: 1
 	// cannot check out cart-2: the cart is not open
-	// appended [{Item:honey}], duplicate: false
-	// appended [], duplicate: true
+	// events [{Item:honey}], duplicate: false
+	// events [{Item:honey}], duplicate: true
 	// {Items:[tea honey] Closed:false}
 	// mailing the receipt for cart-1 to ada
 }

@@ -99,6 +99,9 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 		h.lookups = nil
 		h.loadedThrough = evtlog.ID{}
 	}()
+	if err := h.settleAppends(t.ctx, t.calls); err != nil {
+		return err
+	}
 	fresh, err := h.prepare(t.ctx)
 	if err != nil {
 		return err
@@ -142,51 +145,46 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 	if err := h.markDuplicates(t.ctx, t.calls); err != nil {
 		return err
 	}
+	if err := h.markRetries(t.ctx, t.calls); err != nil {
+		return err
+	}
 	if err := d.addAll(t.calls); err != nil {
 		e.reportIfPanic(h.key, err)
 		return errRedraft
 	}
-	var duplicate bool
 	var err error
 	if len(d.records) > 0 {
-		duplicate, err = e.write(t, d, t.calls[0].requestID)
+		err = e.write(t, d)
 	} else {
-		duplicate, err = e.confirmUnwritten(t, fresh)
+		err = e.confirmUnwritten(t, fresh)
 	}
 	if err != nil {
 		return err
-	}
-	if duplicate {
-		t.calls[0].duplicate = true
-		return errStale // the result must include the original events, which another process may have written
 	}
 	e.answer(d)
 	h.saveSnapshotIfDue(t.ctx)
 	return nil
 }
 
-// write appends the draft's records and, on success, adopts the draft's state. duplicate is true if
-// the request ID had already been used, in which case nothing is written.
-func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E], requestID string) (duplicate bool, err error) {
+// write appends the draft's records and, on success, adopts the draft's state.
+func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) error {
 	begun := e.queues.beginWrite(t, d.decisions)
 	if !begun {
-		return false, errRedraft
+		return errRedraft
 	}
 	h := e.history
 	d.markDeadline()
-	_, duplicate, err = e.log.Append(t.ctx, h.key, h.lastRecord(), requestID, d.records)
+	err := e.log.Append(t.ctx, h.key, h.lastRecord(), d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
 		e.queues.endWrite(t)
-		return false, errStale
+		return errStale
 	}
 	if err != nil {
 		e.answerUncertain(d, err)
-		return false, err
+		return err
 	}
-	if !duplicate {
-		h.advance(d.state, d.records)
-	}
-	return duplicate, nil
+	h.advance(d.state, d.records)
+	return nil
 }
 
 // answerUncertain checks whether the failed append may still have written its records. If so, it
@@ -203,27 +201,19 @@ func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
 }
 
 // confirmUnwritten validates a draft that has no records, and therefore no append to detect a
-// conflict. A rejection or a State result is correct only if the state was current and durable. The
-// request ID is looked up too, because a command may reject a retry just because the original
-// request succeeded.
-func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (duplicate bool, err error) {
+// conflict. A rejection or a State result is correct only if the state was current and durable.
+func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) error {
 	h := e.history
-	last := h.last
-	if requestID := t.calls[0].requestID; requestID != "" && !t.calls[0].duplicate {
-		duplicate, last, err = e.log.FindRequest(t.ctx, h.key, requestID)
-	} else if !fresh {
-		last, err = h.readLast(t.ctx)
+	if !fresh {
+		last, err := h.readLast(t.ctx)
+		if err != nil {
+			return err
+		}
+		if last != h.last {
+			return errStale
+		}
 	}
-	if err != nil {
-		return duplicate, err
-	}
-	if duplicate {
-		return true, nil
-	}
-	if !fresh && last != h.last {
-		return false, errStale
-	}
-	return false, h.waitCommitted(t.ctx)
+	return h.waitCommitted(t.ctx)
 }
 
 // answer sets the result of each call in a validated draft.

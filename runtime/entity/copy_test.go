@@ -6,7 +6,6 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// A retry is applied to a copy of the state before the append reveals that it is a duplicate.
 func TestRetriedRequestDoesNotChangeAMapInTheState(t *testing.T) {
 	t.Parallel()
 	type cart struct{ items map[string]int }

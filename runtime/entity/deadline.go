@@ -30,8 +30,7 @@ func (es *Entities[S, E]) wake(ctx context.Context, key string) (next int64, las
 }
 
 // fireOverdue appends the events of the deadlines that have passed, and returns errRedraft if it has
-// written any. These events need their own append. If they shared the append of a DoOnce call, they would
-// store its request ID even if its command returned an error, and a retry would count as a duplicate.
+// written any.
 func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) error {
 	if e.cfg.Deadline == nil {
 		return nil
@@ -45,7 +44,7 @@ func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) er
 	if len(d.records) == 0 {
 		return nil
 	}
-	if _, err := e.write(t, d, ""); err != nil {
+	if err := e.write(t, d); err != nil {
 		return err
 	}
 	e.queues.endWrite(t)
@@ -71,7 +70,7 @@ func (d *draft[S, E]) addOverdue() error {
 // addDeadlineEvents calls OnDeadline once.
 func (d *draft[S, E]) addDeadlineEvents() error {
 	due := d.deadline
-	encoded, err := d.encode(d.cfg.OnDeadline(*mustCopy(d.state), d.now), cause{})
+	encoded, err := d.encode(d.cfg.OnDeadline(*mustCopy(d.state), d.now), nil)
 	if err != nil {
 		return fmt.Errorf("cannot store the events of OnDeadline: %w", err)
 	}

@@ -4,15 +4,17 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"testing"
+	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -47,19 +49,102 @@ func TestDoOnceRetryWritesNothing(t *testing.T) {
 	a.wantWritten("bob", "r2", withdraw(2)) // a rejected request does not consume its ID
 }
 
-func TestDoOnceDoesNotShareItsAppend(t *testing.T) {
-	t.Parallel()
-	p := oneProcess(t, config{})
-	_, release := p.hold(t.Context(), "ada", deposit(1))
+// doOnceTogether makes one turn of ada's entity serve the requests, in order.
+func (p *process) doOnceTogether(ids []string, commands ...decide) []entity.Result[account, event] {
+	_, release := p.hold(p.t.Context(), "ada", emit())
+	results, errs := make([]entity.Result[account, event], len(ids)), make([]error, len(ids))
 	var callers sync.WaitGroup
-	for i := range 6 {
-		callers.Go(func() { p.Do(t.Context(), "ada", deposit(1)) })
-		callers.Go(func() { p.DoOnce(t.Context(), "ada", fmt.Sprint(i%3), deposit(100)) })
-		p.waitForDepth(3 + 2*i)
+	for i, id := range ids {
+		callers.Go(func() { results[i], errs[i] = p.DoOnce(p.t.Context(), "ada", id, commands[i]) })
+		p.waitForDepth(2 + i)
 	}
 	release()
 	callers.Wait()
-	p.wantBalance("ada", 307)
+	check(p.t, errors.Join(errs...))
+	return results
+}
+
+func TestConcurrentRequestsShareAnAppend(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	appends := p.CountAppends()
+	r := p.doOnceTogether([]string{"r1", "r2", "r1"}, emit(deposited{1}, deposited{2}), deposit(10), deposit(100))
+	if r[0].Duplicate || !r[2].Duplicate || r[2].ID != r[0].ID || !slices.Equal(r[2].Events, r[0].Events) {
+		t.Errorf("the retry returns %+v, want a duplicate of %+v", r[2], r[0])
+	}
+	if n := appends.Load(); n != 1 {
+		t.Errorf("the requests needed %d appends, want 1", n)
+	}
+	p.wantBalance("ada", 13)
+}
+
+// If the withdrawal shared the deposit's append, another process could refuse its retry while that
+// append is on its way.
+func TestRequestWaitsForTheEventsThatItDependsOn(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	appends := p.CountAppends()
+	p.doOnceTogether([]string{"r1", "r2"}, deposit(5), withdraw(3))
+	if n := appends.Load(); n != 2 {
+		t.Errorf("the requests needed %d appends, want 2", n)
+	}
+	p.wantBalance("ada", 2)
+}
+
+// depositRequests deposits 1 for ada with each of the request IDs from from to to-1, in any order.
+func (p *process) depositRequests(from, to int) {
+	const workers = 200
+	var callers sync.WaitGroup
+	for worker := range workers {
+		callers.Go(func() {
+			for id := from + worker; id < to; id += workers {
+				if _, err := p.DoOnce(p.t.Context(), "ada", fmt.Sprint(id), deposit(1)); err != nil {
+					p.t.Error(err)
+				}
+			}
+		})
+	}
+	callers.Wait()
+}
+
+func TestRequestsSurviveSnapshotsAndTime(t *testing.T) {
+	t.Parallel()
+	rt := evtlogtest.Start(t, quietConfig())
+	stream := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: streamName, Archive: evtlogtest.NewArchive(), IdempotencyWindow: time.Hour})
+	p := startEntities(t, rt, stream, config{Version: "1", MaxActive: 1})
+	wantRemembered := func(request string) {
+		t.Helper()
+		p.wantBalance("bob", 0) // evicts ada
+		p.applied.Store(0)
+		p.wantDuplicate("ada", request, deposit(1))
+		if n := p.applied.Load(); n >= snapshotEvery {
+			t.Fatalf("the entity has replayed %d events, want it to use its snapshot", n)
+		}
+	}
+	p.wantWritten("ada", "first", deposit(1))
+	p.depositRequests(0, 2200)
+	p.wantWritten("ada", "1,000th newest", deposit(1))
+	p.depositRequests(3000, 3999)
+	wantRemembered("first") // within the window, but too old for the snapshot
+
+	evtlogtest.Age(t, rt, 48*time.Hour)
+	p.fill("ada", snapshotEvery)
+	wantRemembered("1,000th newest")
+	p.depositRequests(4000, 6200) // the traffic after an outage does not displace the request
+	wantRemembered("1,000th newest")
+	p.wantWritten("ada", "first", deposit(1))
+}
+
+func TestRequestsWithTheSameHashAreDistinct(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	ids := []string{"r50007", "r102831"} // their SHA-256 sums begin with the same four bytes
+	for _, id := range ids {
+		p.wantWritten("ada", id, deposit(1))
+	}
+	for _, id := range ids {
+		p.wantDuplicate("ada", id, deposit(1))
+	}
 }
 
 func TestDoOnceDeduplicatesAfterRedisDataLoss(t *testing.T) {
@@ -196,17 +281,4 @@ func TestOnlyCallsWithEventsInAnAppendAreUncertain(t *testing.T) {
 	release()
 	check(t, wait.Receive(t, "the call that stays", staying))
 	p.wantBalance("ada", 3)
-}
-
-func TestRetryOfErasedRequestReturnsErrNotArchived(t *testing.T) {
-	t.Parallel()
-	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
-	p.wantWritten("ada", "r1", deposit(1))
-	_, err := p.stream.Erase(wait.Context(t), "ada")
-	check(t, err)
-	for _, d := range []decide{deposit(1), withdraw(1)} {
-		_, err = p.DoOnce(wait.Context(t), "ada", "r1", d)
-		wantError(t, err, evtlog.ErrNotArchived)
-	}
-	p.wantBalance("ada", 0)
 }

@@ -34,12 +34,14 @@ type draft[S, E any] struct {
 
 	records []evtlog.Record
 	bytes   int
-	// full is true once some events did not fit into the append.
+	// full is true once some events have to wait for the next append.
 	full      bool
 	decisions []decision[S, E]
 	// causes lists the effects in records, and newSources lists their sources that base does not have.
 	causes     []cause
 	newSources []string
+	// requests locates the DoOnce commands in records, by request ID.
+	requests map[string]recordRange
 }
 
 // newDraft returns an empty draft for a turn.
@@ -89,7 +91,7 @@ func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
 func (d *draft[S, E]) add(c *call[S, E]) error {
 	switch {
 	case c.abandoned.Load():
-	case c.duplicate || slices.Contains(d.causes, c.cause):
+	case c.duplicate || slices.Contains(d.causes, c.cause) || d.containsRequest(c):
 		d.addDecision(decision[S, E]{call: c, duplicate: true})
 	case c.draftErr != nil:
 		d.addDecision(decision[S, E]{call: c, failure: c.draftErr})
@@ -118,6 +120,7 @@ func (d *draft[S, E]) addCommand(c *call[S, E]) error {
 			return nil
 		}
 	}
+	mustWait := d.dependsOnDraft(c)
 	events, commandErr := c.decide(*mustCopy(d.state))
 	if commandErr != nil {
 		d.addDecision(decision[S, E]{call: c, commandErr: commandErr})
@@ -127,18 +130,21 @@ func (d *draft[S, E]) addCommand(c *call[S, E]) error {
 		d.addDecision(decision[S, E]{call: c})
 		return nil
 	}
-	encoded, err := d.encode(events, c.cause)
+	encoded, err := d.encode(events, c)
 	if err != nil {
 		d.addDecision(decision[S, E]{call: c, failure: err})
 		return nil
 	}
-	if !d.hasRoomFor(encoded) {
+	if mustWait || !d.hasRoomFor(encoded) {
 		d.full = true
 		return nil
 	}
 	d.apply(encoded)
 	if c.isEffect() {
 		d.addCause(c.cause)
+	}
+	if c.request != nil {
+		d.addRequest(c.request, len(events))
 	}
 	d.addDecision(decision[S, E]{call: c, events: events})
 	return nil
@@ -178,6 +184,9 @@ func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 	} else {
 		r.beforeUnnumbered = d.base.beforeUnnumbered
 	}
+	if decided.duplicate && decided.call.request != nil {
+		r.Events, r.ID, r.err = d.original(decided.call.request)
+	}
 	return r
 }
 
@@ -206,9 +215,9 @@ func encodedSize[E any](encoded []encodedEvent[E]) (bytes int) {
 	return bytes
 }
 
-// encode encodes events, numbering them to follow the records already in the draft. Unless c is zero,
-// the last event names c as its cause.
-func (d *draft[S, E]) encode(events []E, c cause) ([]encodedEvent[E], error) {
+// encode encodes events, numbering them to follow the records already in the draft. The last event
+// names the cause or the request of c, which is nil for the events of a deadline.
+func (d *draft[S, E]) encode(events []E, c *call[S, E]) ([]encodedEvent[E], error) {
 	encoded := make([]encodedEvent[E], len(events))
 	for i, event := range events {
 		seq := d.base.count + int64(len(d.records)+i+1)
@@ -222,9 +231,13 @@ func (d *draft[S, E]) encode(events []E, c cause) ([]encodedEvent[E], error) {
 		}
 		encoded[i] = encodedEvent[E]{fields, decoded}
 	}
-	if !c.id.IsZero() {
+	if c != nil {
 		last := &encoded[len(encoded)-1]
-		last.fields = append(last.fields, c.field())
+		if c.isEffect() {
+			last.fields = append(last.fields, c.cause.field())
+		} else if c.request != nil {
+			last.fields = c.request.addTo(last.fields, len(events))
+		}
 	}
 	if bytes := encodedSize(encoded); !fitsInAppend(len(events), bytes) {
 		return nil, fmt.Errorf("%w: the command returned %d events of %d bytes in total, but the limits are %d events and %d bytes; split the command",

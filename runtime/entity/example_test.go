@@ -103,5 +103,5 @@ func ExampleEntities_DoOnce() {
 	// Output:
 	// [{ada}] false 1 <nil>
 	// [{bob}] false 2 <nil>
-	// [] true 2 <nil>
+	// [{bob}] true 2 <nil>
 }

@@ -184,7 +184,7 @@ func (p *process) stateError(key string) error {
 func (p *process) wantDuplicate(key, requestID string, d decide) {
 	p.t.Helper()
 	r, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
-	if r.Events != nil || !r.Duplicate || err != nil {
+	if len(r.Events) == 0 || !r.Duplicate || err != nil {
 		p.t.Fatalf("the retry of %s gives %v, %t, %v", requestID, r.Events, r.Duplicate, err)
 	}
 }

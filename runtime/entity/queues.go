@@ -22,9 +22,9 @@ const maxWaitingCalls = 1000
 
 // call is one call of Do, DoOnce, DoFor or State.
 type call[S, E any] struct {
-	decide    func(S) ([]E, error) // nil for State
-	requestID string
-	cause     cause // zero except for DoFor
+	decide  func(S) ([]E, error) // nil for State
+	request *request[E]          // nil except for DoOnce
+	cause   cause                // zero except for DoFor
 	// done is closed once result or blocked is set.
 	done   chan struct{}
 	result result[S, E]
@@ -33,7 +33,8 @@ type call[S, E any] struct {
 	answered bool
 	// duplicate is true if an earlier call is known to have written the events.
 	duplicate bool
-	// draftErr is set if the command has made a draft of the current state unusable, as a panic does.
+	// draftErr is set if the command has made a draft of the current state unusable, as a panic does,
+	// or if the call must fail without running its command.
 	draftErr error
 
 	// The remaining fields are guarded by queues.mu.
@@ -252,7 +253,7 @@ func (qs *queues[S, E]) beginTurn(q *queue[S, E], self *actor.PID) *turn[S, E] {
 		qs.markIdle(q)
 		return nil
 	}
-	n := turnLength(q.waiting)
+	n := len(q.waiting)
 	t := &turn[S, E]{calls: q.waiting[:n:n], callers: n}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	for _, c := range t.calls {
@@ -262,16 +263,6 @@ func (qs *queues[S, E]) beginTurn(q *queue[S, E], self *actor.PID) *turn[S, E] {
 	q.waiting = q.waiting[n:]
 	qs.turns.Add(1)
 	return t
-}
-
-// turnLength returns how many of the leading calls can share an append. A call with a request ID
-// needs its own turn, because an idempotency key applies to a whole append.
-func turnLength[S, E any](calls []*call[S, E]) int {
-	first := slices.IndexFunc(calls, func(c *call[S, E]) bool { return c.requestID != "" })
-	if first < 0 {
-		return len(calls)
-	}
-	return max(first, 1)
 }
 
 // endTurn wakes the callers of answered calls, and returns unanswered calls to the front of the

@@ -1,6 +1,7 @@
 package entity_test
 
 import (
+	"slices"
 	"sync"
 	"testing"
 
@@ -41,17 +42,22 @@ func TestResultOfALoneCommandDoesNotApplyItsEventsAgain(t *testing.T) {
 	}
 }
 
-func TestResultOfADuplicateIsCurrent(t *testing.T) {
+func TestDuplicateReturnsTheOriginalEventsAndTheCurrentState(t *testing.T) {
 	t.Parallel()
 	_, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
-	b.wantBalance("ada", 0)
-	a.wantWritten("ada", "r1", deposit(1))
-	newest, err := a.Do(t.Context(), "ada", deposit(2))
-	check(t, err)
-	r, err := b.DoOnce(t.Context(), "ada", "r1", deposit(1))
-	check(t, err)
-	if !r.Duplicate || r.ID != newest.ID || r.State().Balance != 3 {
-		t.Errorf("the retry has Duplicate %t and the state %v at %s", r.Duplicate, r.State(), r.ID)
+	for request, command := range map[string]decide{"one event": deposit(1), "two events": emit(deposited{5}, withdrawn{4})} {
+		b.do("ada", deposit(10))
+		original, err := a.DoOnce(t.Context(), "ada", request, command)
+		check(t, err)
+		a.do("ada", deposit(2))
+		r, err := b.DoOnce(t.Context(), "ada", request, deposit(7))
+		check(t, err)
+		if !r.Duplicate || r.ID != original.ID || !slices.Equal(r.Events, original.Events) {
+			t.Errorf("the retry has Duplicate %t and the events %v at %s, want %v at %s", r.Duplicate, r.Events, r.ID, original.Events, original.ID)
+		}
+		if want := a.stateFromLog("ada"); r.State() != want {
+			t.Errorf("the retry has the state %v, want %v", r.State(), want)
+		}
 	}
 }
 

@@ -44,6 +44,7 @@ type snapshot[S any] struct {
 	BeforeUnnumbered evtlog.ID              `json:"before_unnumbered,omitzero"`
 	RemovedThrough   evtlog.ID              `json:"removed_through,omitzero"`
 	Causes           map[string]*causeCache `json:"causes,omitempty"`
+	Requests         *storedRequests        `json:"requests,omitempty"`
 	Deadline         markedDeadline         `json:"deadline,omitzero"`
 }
 
@@ -71,11 +72,15 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 	if s.Version != wanted {
 		return v, false
 	}
+	requests, err := s.Requests.index()
+	if err != nil {
+		return v, false
+	}
 	clipSlices(&s.State)
 	return version[S]{
 		state: &s.State, count: s.Count, first: s.First, last: s.Last,
 		endsUnnumbered: !s.BeforeUnnumbered.IsZero(), beforeUnnumbered: s.BeforeUnnumbered,
-		removedThrough: s.RemovedThrough, causes: s.Causes, marked: s.Deadline,
+		removedThrough: s.RemovedThrough, causes: s.Causes, requests: requests, marked: s.Deadline,
 	}, true
 }
 
@@ -87,6 +92,7 @@ func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	record, err := evtlog.Marshal(snapshot[S]{
 		Version: name, Count: v.count, First: v.first, Last: v.last, State: *state,
 		BeforeUnnumbered: v.beforeUnnumbered, RemovedThrough: v.removedThrough, Causes: v.causes, Deadline: v.marked,
+		Requests: v.requests.stored(),
 	})
 	if err != nil {
 		return "", err

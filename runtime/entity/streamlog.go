@@ -29,6 +29,8 @@ type streamLog struct {
 	removals atomic.Pointer[cachedRemovals]
 	// reading is a cancellable lock that lets only one entity at a time refresh removals.
 	reading chan struct{}
+	// uncertain counts the appends with an uncertain outcome, of which the first settled have ended.
+	uncertain, settled atomic.Int64
 }
 
 type cachedRemovals struct {
@@ -46,24 +48,28 @@ func (l *streamLog) Now() time.Time { return l.stream.Now() }
 
 func (l *streamLog) ReplayCheck() func(error) { return l.stream.ReplayCheck }
 
-func (l *streamLog) Append(ctx context.Context, key string, last entitylog.LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
-	precondition := evtlog.Precondition{IfLast: &last.ID, IdempotencyKey: requestID}
-	a := &redislog.AtomicRequest{Precondition: precondition, Key: key, ReadThrough: last.ReadThrough, Records: records, AnyRecords: true}
-	return l.stream.Runtime.AppendAtomic(ctx, a)
+func (l *streamLog) Append(ctx context.Context, key string, last entitylog.LastRecord, records []evtlog.Record) error {
+	a := &redislog.AtomicRequest{Precondition: evtlog.Precondition{IfLast: &last.ID}, Key: key, ReadThrough: last.ReadThrough, Records: records}
+	_, _, err := l.stream.Runtime.AppendAtomic(ctx, a)
+	if _, ok := errors.AsType[*evtlog.UncertainError](err); ok {
+		l.uncertain.Add(1)
+	}
+	return err
 }
 
-// FindRequest is implemented as an append whose IfLast can never hold. Like every append, it
-// therefore waits for recovery, and for earlier appends whose outcome is uncertain.
-func (l *streamLog) FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error) {
-	if _, err := l.stream.Waiters.IncludeAcknowledged(ctx); err != nil {
-		return false, evtlog.ID{}, err
+// SettleAppends sends an append whose IfLast can never hold, because every append waits for the earlier ones.
+func (l *streamLog) SettleAppends(ctx context.Context, key string) error {
+	uncertain := l.uncertain.Load()
+	if uncertain == l.settled.Load() {
+		return nil
 	}
 	record := evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}
-	_, found, err = l.Append(ctx, key, entitylog.LastRecord{ID: evtid.Max}, requestID, []evtlog.Record{record})
-	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
-		return false, conflict.Last, nil
+	err := l.Append(ctx, key, entitylog.LastRecord{ID: evtid.Max}, []evtlog.Record{record})
+	if !errors.Is(err, evtlog.ErrConflict) {
+		return err
 	}
-	return found, evtlog.ID{}, err
+	l.settled.Store(uncertain)
+	return nil
 }
 
 func (l *streamLog) WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error) {

@@ -29,13 +29,10 @@ type Log interface {
 
 	// Append appends records atomically if the key's newest record is still last. The records must
 	// contain the key field, and Append sets their IDs. After an error, the caller must not use them.
-	// requestID is an optional idempotency key. If it was used before, the append is a duplicate even
-	// if its records differ.
-	Append(ctx context.Context, key string, last LastRecord, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error)
-	// FindRequest reports whether requestID was used before, without writing anything. If it was
-	// not, last is the ID of the key's newest record. FindRequest waits for the earlier appends of
-	// this process.
-	FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error)
+	Append(ctx context.Context, key string, last LastRecord, records []evtlog.Record) error
+	// SettleAppends waits until each earlier Append with an uncertain outcome has either written its
+	// records or never will. It performs no I/O if there is no such Append.
+	SettleAppends(ctx context.Context, key string) error
 	// WaitCommitted waits until a record is archived if the stream uses Commit, and otherwise
 	// returns immediately. lost is true if the record has left the log instead.
 	WaitCommitted(ctx context.Context, id evtlog.ID) (lost bool, err error)

@@ -22,6 +22,8 @@ type Parts struct {
 	// Commit is true if this process appends with Commit durability.
 	Commit bool
 	Expire time.Duration
+	// IdempotencyWindow is never zero.
+	IdempotencyWindow time.Duration
 
 	Redis *redislog.Log
 	// Archive is nil if this process has no archive. ExternalArchive is true if only another process has one.

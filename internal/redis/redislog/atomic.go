@@ -71,8 +71,6 @@ type AtomicRequest struct {
 	Window time.Duration
 	// Tag is set if the append has an idempotency key.
 	Tag wire.IdempotencyTag
-	// AnyRecords reports a reused idempotency key as Duplicate even if the records differ.
-	AnyRecords bool
 	// Rest contains the later records of a request that is appended in parts. The digest in Tag
 	// covers them too.
 	Rest []evtlog.Record

@@ -30,7 +30,7 @@ func parseFirstAppend(value string) (FirstAppend, error) {
 
 // OutcomeOf returns [Duplicate] or [Mismatch] for a later append with the same idempotency key.
 func (f FirstAppend) OutcomeOf(later *AtomicRequest) Outcome {
-	if f.Digest == later.Tag.Digest || later.AnyRecords {
+	if f.Digest == later.Tag.Digest {
 		return Duplicate
 	}
 	return Mismatch
