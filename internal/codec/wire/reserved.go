@@ -36,6 +36,9 @@ const (
 	// hashLen and digestLen are lengths in base64 characters.
 	hashLen, digestLen = 24, 16
 
+	// ErasedDigest replaces the digest of an append whose records were erased. It matches any records.
+	ErasedDigest = "================"
+
 	// MaxIdempotencyTagBytes is the maximum size of [IdempotencyTag.Field]. [evtlog.CheckSize]
 	// exempts a reserved field of this size from the record limit.
 	MaxIdempotencyTagBytes = 128
