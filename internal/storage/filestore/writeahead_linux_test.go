@@ -83,13 +83,14 @@ var _ = addIntercepted("one-sync", func(s *interceptedStore) error {
 	})
 	err := s.appendNext()
 	s.calls.setHook(nil)
-	if !slices.Equal(slices.Compact(calls), []string{"write archive.db-wal 8192 4096", "sync archive.db-wal 0 0"}) {
+	const endMarker = "write archive.db-wal 12288 4096"
+	if !slices.Equal(slices.Compact(calls), []string{"write archive.db-wal 8192 4096", "sync archive.db-wal 0 0", endMarker}) {
 		return fmt.Errorf("the append made the calls %q", calls)
 	}
 	return err
 })
 
-func TestSmallAppendCostsOneWriteAndOneSync(t *testing.T) {
+func TestSmallAppendCostsOneSync(t *testing.T) {
 	t.Parallel()
 	runChild(t, "one-sync")
 }

@@ -74,6 +74,9 @@ type frame struct {
 	entries  [][]byte
 }
 
+// hasEntries is false for the marker at the end of the log.
+func (f frame) hasEntries() bool { return len(f.entries) > 0 }
+
 // size returns the encoded size of the entries.
 func (f frame) size() (n uint64) {
 	for _, e := range f.entries {

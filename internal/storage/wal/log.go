@@ -30,7 +30,7 @@ type Log struct {
 	mu sync.Mutex
 	// released is the newest checkpoint, and synced is the checkpoint that is durable in the header.
 	released, synced Checkpoint
-	// end is the position of the next frame. The pages from there up to zeroedTo contain only zeros.
+	// end is the position of the next frame. The pages from there up to zeroedTo contain no entries.
 	end, zeroedTo uint64
 	buffer        []byte
 	syncErr       error
@@ -120,7 +120,19 @@ func (l *Log) Append(entries [][]byte) (end uint64, err error) {
 		return 0, err
 	}
 	l.end = end
+	l.markEnd()
 	return end, nil
+}
+
+// markEnd writes a frame without entries after the last synced frame, so that [Read] can tell damage to
+// that frame from a torn write. The next append overwrites the marker. No entry depends on the marker, so it
+// is not synced, and it is left out if the ring is full or the write fails.
+func (l *Log) markEnd() {
+	if l.end == l.synced.Position+l.pages {
+		return
+	}
+	l.buffer = frame{position: l.end}.encode(l.buffer, l.salt)
+	_ = l.writePages(l.end, l.buffer)
 }
 
 func (l *Log) commit(f frame) error {
@@ -163,6 +175,7 @@ func (l *Log) Wipe() error {
 	if err := l.zeroFreePages(); err != nil {
 		return err
 	}
+	l.markEnd()
 	return l.sync()
 }
 

@@ -72,9 +72,6 @@ func TestResumedLogKeepsItsEntriesAndWipesReleasedOnes(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	must(t, l.Wipe())
-	if file, _ := os.ReadFile(path); bytes.Contains(file, []byte("old")) {
-		t.Error("a released entry remains")
-	}
 	end, err := l.Append(entries("new"))
 	must(t, err)
 	c, err = Read(path, vectorCheckpoint)
@@ -85,14 +82,19 @@ func TestResumedLogKeepsItsEntriesAndWipesReleasedOnes(t *testing.T) {
 	if got, err := Salvage(path, vectorCheckpoint); !equal(got, c.Entries) {
 		t.Errorf("salvaged %.10q, %v", got, err)
 	}
+	l.Release(Checkpoint{Salt: l.Salt(), Position: end})
+	must(t, l.Wipe())
+	if file, _ := os.ReadFile(path); bytes.Contains(file, []byte("www")) {
+		t.Error("a released entry remains")
+	}
 }
 
-func TestDamageIsAnErrorExceptInTheLastFrame(t *testing.T) {
+func TestDamageIsAnErrorExceptInTheEndMarker(t *testing.T) {
 	t.Parallel()
 	for page, want := range []struct {
 		entries int
 		err     error
-	}{{0, errHeader}, {2, nil}, {3, nil}, {0, errFrame}, {2, nil}} {
+	}{{0, errHeader}, {0, errFrame}, {3, nil}, {0, errFrame}, {0, errFrame}} {
 		for at := range headerSize {
 			file := vector(t)
 			file[page*PageSize+at] ^= 1
@@ -101,6 +103,17 @@ func TestDamageIsAnErrorExceptInTheLastFrame(t *testing.T) {
 				t.Errorf("byte %d of page %d: read %.10q, %v", at, page, c.Entries, err)
 			}
 		}
+	}
+}
+
+func TestTornLastFrameIsIgnored(t *testing.T) {
+	t.Parallel()
+	file := vector(t)
+	clear(file[PageSize : 3*PageSize]) // the second page of the last frame, and the end marker
+	c, err := decode(file, vectorCheckpoint)
+	must(t, err)
+	if !equal(c.Entries, vectorEntries[:2]) {
+		t.Errorf("read %.10q, want the entries of the first frame", c.Entries)
 	}
 }
 

@@ -98,7 +98,7 @@ func readFile(path string) ([]byte, error) {
 // checkDiscardable accepts what a crash can leave while a log is being created or removed.
 func checkDiscardable(file []byte, stored Checkpoint) error {
 	h, ok := decodeHeader(file)
-	if ok && (h.Sequence > stored.Sequence || len(findFrames(file, h)) > 0) {
+	if ok && (h.Sequence > stored.Sequence || slices.ContainsFunc(findFrames(file, h), frame.hasEntries)) {
 		return errForeign
 	}
 	return nil
@@ -117,6 +117,9 @@ func decode(file []byte, stored Checkpoint) (Contents, error) {
 	c := Contents{End: stored.Position, header: header{Checkpoint: stored, pages: h.pages}}
 	reachesCheckpoint := h.Position == stored.Position
 	for _, f := range findFrames(file, h) {
+		if !f.hasEntries() && f.position <= c.End { // a later end marker reveals a damaged frame
+			continue
+		}
 		reachesCheckpoint = reachesCheckpoint || f.end() >= stored.Position
 		if f.end() <= stored.Position {
 			continue
