@@ -89,7 +89,8 @@ func (a *app) repair(ctx context.Context, r *backup.Repair, target *archiveFlags
 	}
 	opts := datadir.Options{Purpose: purposeOf(!r.DryRun), DefaultRedis: a.redisURL, History: bucketConfig(target.bucket)}
 	r.RedisURL = func() (string, error) { return dir.RedisURL(opts) }
-	var err error
+	_, err := dir.RedisURL(datadir.Options{})
+	r.InProcessRedis = err == nil // only the in-process Redis needs no URL
 	r.Bucket, err = datadir.CheckRepair(ctx, dir, opts)
 	if err != nil {
 		return err
@@ -154,15 +155,15 @@ func (a *app) showRepair(r *backup.Repair) error {
 
 // explainLostWAL prints what the operator must still do after the repair of a write-ahead log.
 func (a *app) explainLostWAL(r *backup.Repair, target *archiveFlags) {
-	a.notify("an entity whose newest events were lost with the write-ahead log continues from its earlier state, without an error")
+	a.notify("an entity whose newest events were lost with the write-ahead log continues from its earlier state, as after a restore")
+	if r.InProcessRedis {
+		return
+	}
 	flags := "--archive " + suggest.Quote(target.path)
 	if r.Bucket != "" {
 		flags += " --bucket " + suggest.Quote(r.Bucket)
 	}
 	if dir, ok := directoryOf(target.path); ok {
-		if _, err := dir.RedisURL(datadir.Options{}); err == nil { // only the in-process Redis needs no URL
-			return
-		}
 		flags = "--data " + suggest.Quote(string(dir))
 	}
 	a.notify(`your Redis may still contain the newest records, and appends wait until those are archived again; after the repair, run "evtlog restore %s --redis URL --yes"`, flags)

@@ -62,7 +62,7 @@ func TestRepairMovesADamagedWriteAheadLogAside(t *testing.T) {
 	flipBitOf(t, file+"-wal", "EVTWAL")
 	o.run("archive repair --yes", true, "archive.db-wal")
 	wantFiles(t, file+".damaged-*-wal", 1)
-	o.run("replay shop/orders", true, "in-the-tail")
+	o.run("replay shop/orders --limit 4", true, "in-the-tail")
 }
 
 func TestRepairAcceptsTheLossOfTheWriteAheadLog(t *testing.T) {
@@ -73,7 +73,30 @@ func TestRepairAcceptsTheLossOfTheWriteAheadLog(t *testing.T) {
 	o.run("doctor", false, "evtlog archive repair")
 	o.run("archive repair --dry-run", true, "only the write-ahead log contained")
 	o.run("archive repair --yes", true, "only the write-ahead log contained")
-	wantNumbers(t, 3, "--data", filepath.Dir(file))
+	wantNumbersAndGap(t, 3, o.flags...)
+}
+
+func TestDamageToTheLastCommitIsReported(t *testing.T) {
+	t.Parallel()
+	o, file := crashWithTail(t)
+	flipBitOf(t, file+"-wal", "in-the-tail")
+	o.run("replay shop/orders", false, "has a damaged frame")
+	o.run("archive repair --yes", true, "shop/orders")
+	wantNumbersAndGap(t, 3, o.flags...)
+}
+
+func TestRepairTakesTheWriteAheadLogFromTheBucket(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 3)
+	file := crashAfter(t, dir, func(store *filestore.Store) { appendFrame(t, store, "shop/other", "k") })
+	copyFile(t, file+".old", file)
+	appendAndUpload(t, dir, 3, 5)
+	noError(t, os.Rename(file+".old", file))
+	o.run("archive repair --yes", true, "recovered")
+	wantNumbersAndGap(t, 5, o.flags...)
+	appendAndUpload(t, dir, 5, 6)
 }
 
 func TestRestoreKeepsTheWriteAheadLogOfALostFile(t *testing.T) {
@@ -130,7 +153,7 @@ func TestRepairTakesTheWriteAheadLogFromABackup(t *testing.T) {
 			o.run("backup --to "+backup, true, "4 records")
 			damage(t, file+"-wal")
 			o.run("archive repair --yes --from "+backup, true, "recovered")
-			if ids := o.run("replay shop/orders -o id", true, ""); len(ids) != 4 {
+			if ids := o.run("replay shop/orders -o id", false, "are missing"); len(ids) != 4 {
 				t.Errorf("the stream contains %v, want four records", ids)
 			}
 			store, err := filestore.OpenReadOnly(file)
@@ -159,7 +182,7 @@ func TestRepairOfTheWriteAheadLogAddsNoForeignOrErasedRecords(t *testing.T) {
 		o.run("archive repair --yes --from "+from, false, "backup of this archive")
 	}
 	o.run("archive repair --yes --from "+older, true, "repaired")
-	wantNumbers(t, 2, o.flags...)
+	wantNumbersAndGap(t, 2, o.flags...)
 }
 
 func TestRepairOfTheWriteAheadLogNamesTheRestoreFromRedis(t *testing.T) {

@@ -33,6 +33,8 @@ type Repair struct {
 	// RedisURL returns the URL of the operator's own Redis, or "". It is called only for a damaged block
 	// that has no other copy, and may be nil.
 	RedisURL func() (string, error)
+	// InProcessRedis is true if the archive belongs to a data directory whose Redis ends with the process.
+	InProcessRedis bool
 	// DryRun fills in the results, and changes nothing.
 	DryRun bool
 
@@ -151,11 +153,11 @@ func swapFiles(path, rebuilt string) error {
 
 func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *filestore.Salvage) error {
 	err := damaged.CopyTo(ctx, file, func(stream archive.Stream, ids archive.Range) ([]evtlog.Record, error) {
-		records, err := r.findInBucket(ctx, stream, ids)
+		records, err := r.readBucket(ctx, stream, ids)
 		if err != nil && !errors.Is(err, archive.ErrCorrupt) { // the damaged object is repaired next
 			return nil, err
 		}
-		if len(records) > 0 {
+		if ifEndsAt(records, ids.To) != nil {
 			return records, nil
 		}
 		records, err = r.readBackup(ctx, stream.Name, ids)
@@ -175,12 +177,12 @@ func (r *Repair) rebuild(ctx context.Context, file *filestore.Store, damaged *fi
 			return err
 		}
 	}
-	if damaged.LostWAL && r.Backup.Archive != nil {
-		recovered, err := continueFrom(ctx, Store{Archive: file, Bucket: r.Bucket, S3: r.S3}, r.Backup)
+	if damaged.LostWAL {
+		holes, err := r.replaceWAL(ctx, file)
 		if err != nil {
-			return fmt.Errorf("cannot take the newest records from the backup (nothing was changed): %w; pass an intact backup of this archive, or omit --from", err)
+			return err
 		}
-		damaged.Holes = append(damaged.Holes, recovered...)
+		damaged.Holes = append(damaged.Holes, holes...)
 	}
 	_, err = file.Verify(ctx)
 	return err
@@ -203,8 +205,8 @@ func (r *Repair) indexBucket(ctx context.Context, file *filestore.Store, stream 
 	return err
 }
 
-// findInBucket returns the uploaded copy of the records in ids, or nil if that copy is incomplete.
-func (r *Repair) findInBucket(ctx context.Context, stream archive.Stream, ids archive.Range) (records []evtlog.Record, _ error) {
+// readBucket returns the uploaded copy of the records in ids, up to the first ID that no object covers.
+func (r *Repair) readBucket(ctx context.Context, stream archive.Stream, ids archive.Range) (records []evtlog.Record, _ error) {
 	if stream.Floor.Owner == 0 { // the stream was never uploaded
 		return nil, nil
 	}
@@ -221,7 +223,7 @@ func (r *Repair) findInBucket(ctx context.Context, stream archive.Stream, ids ar
 			return nil, err
 		}
 		if file == nil {
-			return nil, nil
+			break
 		}
 		if file.Owner != stream.Floor.Owner {
 			return nil, otherArchiveError(stream.Name, r.Bucket)
@@ -233,7 +235,7 @@ func (r *Repair) findInBucket(ctx context.Context, stream archive.Stream, ids ar
 		records = append(records, some...)
 		ids.After = file.Last
 	}
-	return ifEndsAt(records, ids.To), nil
+	return records, nil
 }
 
 // findInRedis returns Redis's copy of a block, or nil if that copy may be incomplete. The copy contains

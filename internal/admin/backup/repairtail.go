@@ -2,13 +2,69 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
+
+// replaceWAL completes the streams of a file that has lost its write-ahead log, from the backup and the
+// bucket. A stream may have had still newer records, so it ends with a gap. With the operator's own Redis, a
+// restore finds those records or stores the gap instead.
+func (r *Repair) replaceWAL(ctx context.Context, file *filestore.Store) (holes []filestore.Hole, err error) {
+	if r.Backup.Archive != nil {
+		holes, err = continueFrom(ctx, Store{Archive: file, Bucket: r.Bucket, S3: r.S3}, r.Backup)
+		if err != nil {
+			return nil, fmt.Errorf("cannot take the newest records from the backup (nothing was changed): %w; pass an intact backup of this archive, or omit --from", err)
+		}
+	}
+	streams, err := file.Streams()
+	if err != nil {
+		return nil, err
+	}
+	now, _ := evtid.Before(time.Now())
+	for _, s := range streams {
+		if s.Name.IsInternal() || !s.Floor.HasRecords(s.Watermark) {
+			continue
+		}
+		end, err := r.continueFromBucket(ctx, file, s)
+		if err != nil {
+			return nil, fmt.Errorf("cannot take the newest records of %s from the bucket (nothing was changed): %w", s.Name, err)
+		}
+		if end != s.Watermark {
+			holes = append(holes, filestore.Hole{Stream: s.Name, After: s.Watermark, To: end, Recovered: true})
+		}
+		if !r.InProcessRedis {
+			continue
+		}
+		gap := archive.Span{First: end.Next(), Last: evtid.Later(now, end.Next())}
+		if err := file.Drop(ctx, s.Name, archive.Floor{Lost: []archive.Span{gap}}); err != nil {
+			return nil, err
+		}
+		holes = append(holes, filestore.Hole{Stream: s.Name, After: end, To: gap.Last})
+	}
+	return holes, nil
+}
+
+// continueFromBucket appends the uploaded records above a stream's watermark, and returns the new watermark.
+func (r *Repair) continueFromBucket(ctx context.Context, file *filestore.Store, s archive.Stream) (evtid.ID, error) {
+	if r.Bucket == "" {
+		return s.Watermark, nil
+	}
+	records, err := r.readBucket(ctx, s, archive.Range{After: s.Watermark, To: evtid.Max})
+	if err != nil && !errors.Is(err, archive.ErrCorrupt) { // the damaged object is repaired later
+		return s.Watermark, err
+	}
+	if len(records) == 0 {
+		return s.Watermark, nil
+	}
+	return file.Append(ctx, s.Name, s.Watermark, records)
+}
 
 // continueFrom appends what a backup contains beyond the watermarks of a file that has lost its write-ahead
 // log. Both stores must be files. Erasures and deletions bypass the log and begin with a checkpoint, so they
