@@ -121,6 +121,13 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 	if err != nil {
 		return nil, err
 	}
+	force, err := parseForce(query)
+	if err != nil {
+		return nil, err
+	}
+	if force {
+		q.r = r.WithContext(runtime.ForceAppend(r.Context()))
+	}
 	return q, nil
 }
 
@@ -159,6 +166,18 @@ func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
 		return false, badRequest("cannot use wait=archive: stream %s has no archive; configure an archive, or omit the parameter", stream.Name())
 	}
 	return true, nil
+}
+
+// parseForce reports whether the request may append to a stream that belongs to entities.
+func parseForce(query url.Values) (bool, error) {
+	value, err := singleValue("force", query["force"])
+	if err != nil {
+		return false, err
+	}
+	if value != "" && value != "true" {
+		return false, badRequest(`invalid force %.40q: must be "true"`, value)
+	}
+	return value == "true", nil
 }
 
 // unsupportedHeaders lists the headers that would be unsafe to ignore, by canonical name, with the

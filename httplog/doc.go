@@ -19,6 +19,7 @@
 //	GET  /shop/orders?key=K                     selects the records of one key; also for HEAD and POST
 //	POST /shop/orders?key=K&if-last=X           412 unless X is the key's last ID; -1 means no record
 //	POST /shop/orders?wait=archive              replies after the records have been archived
+//	POST /shop/orders?force=true                appends although the stream belongs to entities
 //
 // Streams cannot be closed or deleted through the handler.
 //

@@ -127,6 +127,8 @@ func statusOf(err error) (status int, next evtid.ID) {
 		return http.StatusConflict, next // the text asks for a new idempotency key
 	case errors.As(err, &overtaken):
 		return http.StatusConflict, next // not 503, which clients retry silently
+	case errors.Is(err, evtlog.ErrEntityStream):
+		return http.StatusConflict, next
 	case errors.Is(err, evtlog.ErrIdempotencyMismatch):
 		return http.StatusUnprocessableEntity, next
 	case errors.Is(err, evtlog.ErrTooLarge):

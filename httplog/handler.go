@@ -355,7 +355,7 @@ func selectLog(stream *runtime.Stream, query url.Values) (runtime.Log, error) {
 // knownParameters lists the query parameters that the handler accepts for each kind of access.
 var knownParameters = map[Access][]string{
 	Read:   {"key", "offset", "from", "to", "limit", "live", "cursor", "page"},
-	Append: {"key", "if-last", "wait", "records"},
+	Append: {"key", "if-last", "wait", "records", "force"},
 }
 
 // checkParameters rejects query parameters that look like mistakes, such as if_last for if-last.

@@ -149,7 +149,7 @@ func TestEveryAppendWaitsForTheArchiver(t *testing.T) {
 		},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
-		result := o.begin(ctx, t, call)
+		result := o.begin(runtime.ForceAppend(ctx), t, call)
 		cancel()
 		err := wait.Receive(t, name, result)
 		if !errors.Is(err, evtlog.ErrOverloaded) || !strings.Contains(err.Error(), "archiving is behind") {
@@ -157,7 +157,7 @@ func TestEveryAppendWaitsForTheArchiver(t *testing.T) {
 		}
 	}
 
-	result := o.begin(t.Context(), t, o.appendOne)
+	result := o.begin(runtime.ForceAppend(t.Context()), t, o.appendOne)
 	o.endArchiver()
 	if err := wait.Receive(t, "the append", result); err != nil {
 		t.Errorf("after this process has taken over: %v", err)

@@ -64,6 +64,7 @@ func (e entityRuntime) Start(ctx context.Context, spec supervise.Spec, stats fun
 		return nil, errors.Join(err, supervise.Abort(ctx, started...))
 	}
 	e.stream.entityStats.Store(&stats)
+	e.stream.markEntities(ctx)
 	return started[0], nil
 }
 

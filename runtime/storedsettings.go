@@ -23,9 +23,12 @@ type Settings struct {
 	// writer deletes any. With any Redis, Open replaces this setting, unless the writer's value is new or
 	// shorter and would delete existing records. A process without the archive always reads zero.
 	Expire time.Duration
+	// Entities is true if entity.Start has marked the stream, which then rejects other appends with
+	// [evtlog.ErrEntityStream]. Open and ChangeSettings keep the mark, and [Admin.UnmarkEntities] removes it.
+	Entities bool
 }
 
-// Settings returns the stream's stored settings. The result is the zero value if the stream has no
+// Settings returns the stream's stored settings. Apart from Entities, they are zero if the stream has no
 // archive, or if no writer has stored settings yet.
 func (a Admin) Settings(ctx context.Context) (Settings, error) {
 	stored, err := a.stream.recovery.StoredSettings(ctx)
@@ -39,7 +42,11 @@ func (a Admin) Settings(ctx context.Context) (Settings, error) {
 			return Settings{}, fmt.Errorf("cannot read the expiry of %s: %w", a.stream.name, err)
 		}
 	}
-	return Settings{Batch: isBatch(stored), IdempotencyWindow: stored.Window, Expire: expiry.Expire}, nil
+	marked, err := a.stream.markStore().HasEntityMark(ctx)
+	if err != nil {
+		return Settings{}, fmt.Errorf("cannot read the settings of %s: %w", a.stream.name, err)
+	}
+	return Settings{Batch: isBatch(stored), IdempotencyWindow: stored.Window, Expire: expiry.Expire, Entities: marked}, nil
 }
 
 // isBatch reports whether a writer has stored [Batch] durability. Every writer stores a window.

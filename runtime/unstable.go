@@ -49,7 +49,7 @@ func (Unstable) AppendPart(ctx context.Context, log Log, precondition evtlog.Pre
 			return evtlog.ID{}, false, err
 		}
 	}
-	if err := s.checkWritable("append to"); err != nil {
+	if err := s.prepareDirectAppend(ctx, "append to", records...); err != nil {
 		return evtlog.ID{}, false, err
 	}
 	a := newAtomic(key, precondition, records)

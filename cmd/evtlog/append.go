@@ -35,6 +35,7 @@ func (a *app) appendCommand() *cobra.Command {
 	var (
 		names        arguments
 		records      bool
+		force        bool
 		keyOptional  bool
 		key, keyFrom string
 		timeout      time.Duration
@@ -52,7 +53,11 @@ file, the terminal shows the progress of the import instead of the IDs.
 
 With --records, each line is a complete record as printed by "evtlog replay". Use this
 flag to copy a stream (the copies receive new IDs), or to write plain Redis fields with
-lines such as {"fields":{"name":"value"}}.`,
+lines such as {"fields":{"name":"value"}}.
+
+A stream that belongs to entities rejects this command, because an event that an entity
+cannot decode fails every later call for its key. Send a command through the application
+instead, or add --force if the record has exactly the form that the entity expects.`,
 		Example: `  echo '{"total":12.5}' | evtlog append shop/orders --data events --key ada
   echo '{"user":{"id":"bob"}}' | evtlog append shop/orders --data events --key-from user.id
   evtlog replay shop/orders --data events | evtlog append shop/copy --data events --records`,
@@ -69,10 +74,16 @@ lines such as {"fields":{"name":"value"}}.`,
 			}
 			parse = withKey(parse, key, keyPath{keyFrom, keyOptional})
 			if a.server != nil {
-				return a.appendLines(cmd.Context(), a.server.Stream(names.stream, ""), parse, timeout)
+				remote := a.server.Stream(names.stream, "")
+				remote.Force = force
+				return a.appendLines(cmd.Context(), remote, parse, timeout)
 			}
-			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.appendLines(cmd.Context(), newDirectLog(s, ""), parse, timeout)
+			ctx := cmd.Context()
+			if force {
+				ctx = runtime.ForceAppend(ctx)
+			}
+			return a.withWriter(ctx, names.stream, func(s *runtime.Stream) error {
+				return a.appendLines(ctx, newDirectLog(s, ""), parse, timeout)
 			})
 		},
 	}
@@ -81,6 +92,7 @@ lines such as {"fields":{"name":"value"}}.`,
 	cmd.Flags().StringVar(&keyFrom, "key-from", "", "read each event's key from this JSON `path`, such as customer.id")
 	cmd.Flags().BoolVar(&keyOptional, "key-optional", false, "append an event without a key if its --key-from value is missing or null")
 	cmd.Flags().BoolVar(&records, "records", false, `read complete records, as printed by "evtlog replay", instead of events`)
+	cmd.Flags().BoolVar(&force, "force", false, "append although the stream belongs to entities")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "timeout for each batch of lines")
 	beforeRun(cmd, func() error { return checkPositive("timeout", timeout) })
 	a.addConnectionFlags(cmd)

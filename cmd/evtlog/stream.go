@@ -84,6 +84,7 @@ of the newest archived record.`,
 
 func (a *app) showStream(s operation.Stream) error {
 	v := viewStream(s)
+	v.Entities = s.Entities
 	inArchive := "0"
 	switch in := s.InArchive; {
 	case in != nil:
@@ -107,7 +108,15 @@ func (a *app) showStream(s operation.Stream) error {
 		{"watermark", idAndTime(v.Watermark)},
 		{"groups", strconv.FormatInt(v.Groups, 10)},
 		{"open dead letters", v.formatTotal(v.OpenDeadLetters)},
+		entitiesRow(v.Entities),
 	})
+}
+
+func entitiesRow(marked bool) [2]string {
+	if marked {
+		return [2]string{"entities", "yes (other appends are rejected)"}
+	}
+	return [2]string{"entities", "no"}
 }
 
 func viewStream(s operation.Stream) streamView {
@@ -141,6 +150,7 @@ type streamView struct {
 	Exact           bool     `json:"exact"`
 
 	ArchiveRecords uint64 `json:"archive_records,omitempty"`
+	Entities       bool   `json:"entities,omitempty"`
 }
 
 func (a *app) streamConfigureCommand() *cobra.Command {
@@ -164,7 +174,10 @@ only need to change the configuration, which replaces the stored settings.
 
 The stream also stores its expiry. With any Redis, a writer is rejected if a new or
 shorter expiry would delete existing records. Count those records with --expire and
---dry-run, and confirm with --yes. The next writer with that expiry deletes them.`,
+--dry-run, and confirm with --yes. The next writer with that expiry deletes them.
+
+A program that starts entities marks their stream, which then rejects other appends. If
+that was a mistake, stop the program, and remove the mark with --unmark-entities.`,
 		Example: `  evtlog stream configure shop/orders --data events
   evtlog stream configure shop/orders --data events --expire 90d --dry-run
 
@@ -200,6 +213,7 @@ shorter expiry would delete existing records. Count those records with --expire 
 	cmd.Flags().StringVar(&durability, "durability", "", "new `durability`: commit or batch")
 	cmd.Flags().DurationVar(&configure.IdempotencyWindow, "idempotency-window", 0, "how long an idempotency key is remembered, such as 5m or 1d")
 	cmd.Flags().DurationVar(&expire, "expire", 0, "age at which records are deleted, such as 90d, or 0 for never")
+	cmd.Flags().BoolVar(&configure.UnmarkEntities, "unmark-entities", false, "accept ordinary appends to a stream that belonged to entities")
 	cmd.Flags().BoolVar(&configure.DryRun, "dry-run", false, "show what would happen without changing anything")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm a change of --expire")
 	a.addConnectionFlags(cmd)
@@ -214,12 +228,13 @@ type settingsView struct {
 	Durability        string            `json:"durability"`
 	IdempotencyWindow string            `json:"idempotency_window"`
 	Expire            string            `json:"expire"`
+	Entities          bool              `json:"entities,omitempty"`
 	Expiring          *int64            `json:"expiring_records,omitempty"`
 	DryRun            bool              `json:"dry_run"`
 }
 
 func (a *app) showSettings(op operation.Configure, s operation.Configured) error {
-	v := settingsView{Stream: op.Stream, DryRun: op.DryRun}
+	v := settingsView{Stream: op.Stream, Entities: s.Entities, DryRun: op.DryRun}
 	if s.IdempotencyWindow != 0 {
 		v.Durability, v.IdempotencyWindow = "commit", s.IdempotencyWindow.String()
 	}
@@ -233,7 +248,7 @@ func (a *app) showSettings(op operation.Configure, s operation.Configured) error
 	}
 	rows := [][2]string{
 		{"stream", string(op.Stream)}, {"durability", cmp.Or(v.Durability, "not stored")}, {"idempotency window", cmp.Or(v.IdempotencyWindow, "not stored")},
-		{"expire", cmp.Or(v.Expire, "unknown; "+doctor.CountInArchive)},
+		{"expire", cmp.Or(v.Expire, "unknown; "+doctor.CountInArchive)}, entitiesRow(v.Entities),
 	}
 	if op.Expire != nil {
 		v.Expiring = &s.Expiring

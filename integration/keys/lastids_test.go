@@ -211,7 +211,7 @@ func TestNewEntitySearchesTheArchiveOnceAndMissesNoRecord(t *testing.T) {
 				return events, nil
 			}
 			// The key receives a record after the entity has found none.
-			_, err := s.Key(key).Append(ctx, evtlog.F(evtlog.DataField, "1"))
+			_, err := s.Key(key).Append(runtime.ForceAppend(ctx), evtlog.F(evtlog.DataField, "1"))
 			trimAfterIfLast(t, s)
 			return events, err
 		})

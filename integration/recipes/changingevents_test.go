@@ -47,7 +47,7 @@ func TestStoredDepositsAreStillUnderstood(t *testing.T) {
 		"deposited":    `{"euros":2}`,
 		"deposited.v2": `{"cents":50}`,
 	} {
-		_, err := stream.Key("ada").Append(t.Context(), evtlog.F("type", name), evtlog.F("data", data))
+		_, err := stream.Key("ada").Append(runtime.ForceAppend(t.Context()), evtlog.F("type", name), evtlog.F("data", data))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -146,12 +146,12 @@ func writesOf(p *process) []write {
 	counters, err := entity.Start(p.t.Context(), p.Stream, entity.Config[int, int64]{Apply: func(count *int, _ int64) { *count++ }})
 	check(p.t, err)
 	plain := func(ctx context.Context, _ int, n int64) error {
-		_, err := p.Append(ctx, evtlog.F("data", fmt.Sprint(n)))
+		_, err := p.Append(runtime.ForceAppend(ctx), evtlog.F("data", fmt.Sprint(n)))
 		return err
 	}
 	idempotent := func(ctx context.Context, _ int, n int64) error {
 		for ctx.Err() == nil {
-			_, _, err := p.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: fmt.Sprint(n)}, []evtlog.Field{evtlog.F("data", fmt.Sprint(n))})
+			_, _, err := p.AppendAtomic(runtime.ForceAppend(ctx), evtlog.Precondition{IdempotencyKey: fmt.Sprint(n)}, []evtlog.Field{evtlog.F("data", fmt.Sprint(n))})
 			if err == nil {
 				return nil
 			}

@@ -38,7 +38,7 @@ func startTips(t *testing.T, types evtlog.Types[any]) (*entity.Entities[int, any
 	t.Helper()
 	add := func(sum *int, e any) { *sum += e.(tipped).Cents }
 	tips, stream := startAlone(t, entity.Config[int, any]{Apply: add, Types: types})
-	_, err := stream.Key("ada").Append(t.Context(), evtlog.F("type", "tipped"), evtlog.F("data", `{"Amount":100}`))
+	_, err := stream.Key("ada").Append(runtime.ForceAppend(t.Context()), evtlog.F("type", "tipped"), evtlog.F("data", `{"Amount":100}`))
 	check(t, err)
 	return tips, entity.NewView(tips, func(sum *int, _ string, e any) { add(sum, e) }), stream
 }

@@ -220,7 +220,7 @@ func TestDoForRemembersOnlyWrittenEffects(t *testing.T) {
 	_, err = p.DoFor(t.Context(), "ada", d, "credit", emit())
 	check(t, err)
 	lookalike := evtlog.F("cause", d.ID.String()+" bank/accounts credit")
-	_, err = p.stream.Key("ada").Append(t.Context(), evtlog.F("type", "deposited"), evtlog.F("data", `{"Amount":10}`), lookalike)
+	_, err = p.stream.Key("ada").Append(runtime.ForceAppend(t.Context()), evtlog.F("type", "deposited"), evtlog.F("data", `{"Amount":10}`), lookalike)
 	check(t, err)
 	p.creditAll(d)
 	p.wantBalance("ada", 11)

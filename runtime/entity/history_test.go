@@ -37,7 +37,7 @@ func (p *process) appendPlain(key string) evtlog.ID {
 	p.t.Helper()
 	fields, err := eventTypes.Marshal(deposited{1})
 	check(p.t, err)
-	id, err := p.stream.Key(key).Append(wait.Context(p.t), fields...)
+	id, err := p.stream.Key(key).Append(runtime.ForceAppend(wait.Context(p.t)), fields...)
 	check(p.t, err)
 	return id
 }
@@ -93,10 +93,9 @@ func TestOtherWritersRecordsAreAppliedIfValid(t *testing.T) {
 	for key, fields := range map[string][]evtlog.Field{
 		evtlog.ErrUnknownType.Error(): {evtlog.F("type", "renamed"), evtlog.F("data", "{}")},
 		"panic: poison":               {evtlog.F("type", "poison"), evtlog.F("data", "{}")},
-		evtlog.ErrConflict.Error():    {evtlog.F("seq", "1"), evtlog.F("type", "deposited"), evtlog.F("data", "{}")},
 	} {
 		p.do(key, deposit(1))
-		_, err := p.stream.Key(key).Append(t.Context(), fields...)
+		_, err := p.stream.Key(key).Append(runtime.ForceAppend(t.Context()), fields...)
 		check(t, err)
 		for range 2 {
 			if _, err := p.Do(t.Context(), key, deposit(1)); err == nil || strings.Count(err.Error(), key) != 2 || isUncertain(err) {
@@ -120,7 +119,7 @@ func TestWithoutTypesARecordOfAnotherTypeIsAnError(t *testing.T) {
 		"a named type":  {[]evtlog.Field{evtlog.F("type", "withdrawn"), evtlog.F("data", `{"Amount":5}`)}, false},
 		"other members": {[]evtlog.Field{evtlog.F("data", `{"Chat":"hello"}`)}, false},
 	} {
-		_, err := stream.Key(key).Append(t.Context(), c.fields...)
+		_, err := stream.Key(key).Append(runtime.ForceAppend(t.Context()), c.fields...)
 		check(t, err)
 		sum, _, err := sums.State(t.Context(), key)
 		if (err == nil) != c.accepted || errors.As(err, new(*evtlog.DeadError)) {

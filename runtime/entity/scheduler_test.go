@@ -236,7 +236,7 @@ func TestSchedulerFollowsPlainAppends(t *testing.T) {
 	check(t, err)
 	keys := []string{"kept", "advanced", "postponed", "new"}
 	for _, key := range keys {
-		_, err := b.stream.Key(key).Append(t.Context(), fields...)
+		_, err := b.stream.Key(key).Append(runtime.ForceAppend(t.Context()), fields...)
 		check(t, err)
 	}
 	for want := range 2 {
@@ -388,7 +388,7 @@ func TestSchedulerResumesFromARestoredCheckpoint(t *testing.T) {
 	source, target := evtlogtest.NewArchive(), &meteredArchive{Archive: evtlogtest.NewArchive()}
 	b := connectBells(t, startClockedRedis(t), commitTo(source))
 	b.set("before", bell{At: b.inAnHour()})
-	_, err := b.stream.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 10_000)...)
+	_, err := b.stream.AppendBatch(runtime.ForceAppend(wait.Context(t)), slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 10_000)...)
 	check(t, err)
 	wait.For(t, "a checkpoint", func() bool { return hasCheckpoint(t, source) })
 	b.set("after", bell{At: b.inAnHour()})

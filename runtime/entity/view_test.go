@@ -40,7 +40,7 @@ func TestViewIncludesTheCommandsOfEveryProcessOnce(t *testing.T) {
 				counts[key[0]-'0']++
 				applied++
 			})
-			_, err := b.stream.Append(t.Context(), evtlog.F("note", "a record without a key"))
+			_, err := b.stream.Append(runtime.ForceAppend(t.Context()), evtlog.F("note", "a record without a key"))
 			check(t, err)
 			var callers sync.WaitGroup
 			for i, key := range []string{"0", "1", "2"} {

@@ -34,6 +34,8 @@ type Monitor struct {
 	// Prune makes the monitor remove trimmed records from the key index, no matter which Redis
 	// client trimmed them. The monitor then also deletes the cache of last IDs when memory is short.
 	Prune bool
+	// Refresh, if not nil, is called in each check, to read what a writer caches about the stream.
+	Refresh func(context.Context) error
 
 	mu   sync.Mutex
 	last state
@@ -108,6 +110,11 @@ func (m *Monitor) check(ctx context.Context) error {
 	}
 	if err := m.prune(ctx, summary); err != nil {
 		return err
+	}
+	if m.Refresh != nil {
+		if err := m.Refresh(ctx); err != nil {
+			return err
+		}
 	}
 	return m.checkClock(ctx, summary.Last)
 }

@@ -303,6 +303,7 @@ func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current r
 	next := k.newest.next(first, current.Groups, current.Deleted)
 	next.Settings, next.Expiry = settings, expiry
 	next.Backlogs = backlogs
+	next.Entities = current.Entities
 	records, err := next.encode(first)
 	if err != nil {
 		return err
@@ -322,11 +323,11 @@ func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current r
 	return nil
 }
 
-// isStored reports whether the newest snapshot has the same version and positions as Redis. A
+// isStored reports whether the newest snapshot has the same version, entity mark and positions as Redis. A
 // higher version in Redis always requires a new snapshot, because it comes either from
 // requestSnapshot or from a different snapshot that may still reach the archive.
 func (k *Keeper) isStored(current redislog.GroupPositions) bool {
-	return current.Version == k.newest.id && k.newest.matches(current.Groups)
+	return current.Version == k.newest.id && current.Entities == k.newest.Entities && k.newest.matches(current.Groups)
 }
 
 // checkArchive returns an error if the archive ends below the watermark published in Redis, which

@@ -33,7 +33,7 @@ const (
 	readTimeout = 5 * time.Minute
 )
 
-// RestoreGroups implements [recovery.Snapshots].
+// RestoreGroups implements [recovery.Snapshots]. It restores the entity mark too.
 func (k *Keeper) RestoreGroups(ctx context.Context, in redislog.State, watermark evtid.ID) error {
 	unlock, err := k.acquire(ctx)
 	if err != nil {
@@ -48,6 +48,11 @@ func (k *Keeper) RestoreGroups(ctx context.Context, in redislog.State, watermark
 		current, err := k.readBoth(ctx, in)
 		if err != nil {
 			return err
+		}
+		if k.newest.Entities && !current.Entities {
+			if err := k.cfg.Log.SetEntityMark(ctx, true); err != nil {
+				return err
+			}
 		}
 		if !diverged && !k.newest.isAheadOf(current) {
 			return nil

@@ -36,7 +36,7 @@ func (k *Keeper) StoreSettings(ctx context.Context, in redislog.State, prev, nex
 	if k.newest.Settings != prev || k.newest.isAheadOf(current) {
 		return errRetrySync
 	}
-	return k.storeSnapshot(ctx, in, redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups}, next, k.newest.Backlogs, k.newest.Expiry)
+	return k.storeSnapshot(ctx, in, redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups, Entities: k.newest.Entities}, next, k.newest.Backlogs, k.newest.Expiry)
 }
 
 // UpdateBacklogs implements [recovery.Snapshots]. The new snapshot repeats the stored positions.
@@ -57,7 +57,7 @@ func (k *Keeper) UpdateBacklogs(ctx context.Context, in redislog.State, update f
 	if k.newest.isAheadOf(current) {
 		return k.requestRestore(ctx)
 	}
-	unchanged := redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups}
+	unchanged := redislog.GroupPositions{Version: current.Version, Groups: k.newest.Groups, Entities: k.newest.Entities}
 	return k.storeSnapshot(ctx, in, unchanged, cmp.Or(k.newest.Settings, in.Settings), backlogs, k.newest.Expiry)
 }
 

@@ -37,6 +37,7 @@ type snapshot struct {
 	Settings redislog.Settings            `json:"settings,omitzero"`
 	Backlogs []recovery.Backlog           `json:"backlogs,omitempty"`
 	Expiry   lifecycle.StoredExpiry       `json:"expiry,omitzero"`
+	Entities bool                         `json:"entities,omitempty"`
 	Groups   map[string]redislog.Position `json:"groups,omitempty"`
 	// Deleted maps each recently deleted group to the ID of the first snapshot without the group.
 	// If Redis reverts to an older state, a restore uses this map to delete the groups again.
@@ -125,8 +126,8 @@ func (s snapshot) roomForLists() (int, error) {
 
 // split returns a part whose lists of unfinished records fit into room bytes, and the snapshot without those records.
 func (s snapshot) split(room int) (part, rest snapshot) {
-	part = snapshot{Settings: s.Settings, Expiry: s.Expiry, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
-	rest = snapshot{Settings: s.Settings, Expiry: s.Expiry, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	part = snapshot{Settings: s.Settings, Expiry: s.Expiry, Entities: s.Entities, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	rest = snapshot{Settings: s.Settings, Expiry: s.Expiry, Entities: s.Entities, Backlogs: s.Backlogs, Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
 	for group, position := range s.Groups {
 		listed := 0
 		for _, u := range position.Unfinished {

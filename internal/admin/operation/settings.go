@@ -17,7 +17,9 @@ type Configure struct {
 	Batch             *bool
 	Expire            *time.Duration
 	IdempotencyWindow time.Duration
-	DryRun            bool
+	// UnmarkEntities removes the entity mark, which is possible while the stream is being written.
+	UnmarkEntities bool
+	DryRun         bool
 }
 
 // Configured is the result of [Configure].
@@ -29,7 +31,9 @@ type Configured struct {
 	Expiring int64
 }
 
-func (op Configure) onlyShows() bool {
+func (op Configure) onlyShows() bool { return op.keepsWriterSettings() && !op.UnmarkEntities }
+
+func (op Configure) keepsWriterSettings() bool {
 	return op.Batch == nil && op.Expire == nil && op.IdempotencyWindow == 0
 }
 
@@ -58,7 +62,7 @@ func (op Configure) Run(ctx context.Context, sys *System) (Configured, error) {
 		if op.DryRun || op.onlyShows() {
 			return result, nil
 		}
-		if err := admin.ChangeSettings(ctx, result.Settings); err != nil {
+		if err := op.apply(ctx, admin, result.Settings); err != nil {
 			return Configured{}, err
 		}
 		result.Settings, err = admin.Settings(ctx)
@@ -66,12 +70,24 @@ func (op Configure) Run(ctx context.Context, sys *System) (Configured, error) {
 	})
 }
 
+func (op Configure) apply(ctx context.Context, admin runtime.Admin, to runtime.Settings) error {
+	if op.UnmarkEntities {
+		if err := admin.UnmarkEntities(ctx); err != nil {
+			return err
+		}
+	}
+	if op.keepsWriterSettings() {
+		return nil
+	}
+	return admin.ChangeSettings(ctx, to)
+}
+
 func (op Configure) check(admin runtime.Admin) error {
 	reject := func(reason, hint string) error {
 		return &evtlog.ConfigError{Field: "stream", Value: string(op.Stream), Reason: reason, Hint: hint}
 	}
 	switch {
-	case op.onlyShows():
+	case op.keepsWriterSettings():
 		return nil
 	case admin.Archive() == nil:
 		return reject("settings are stored in the archive", "specify the archive with --data, --archive or --nodes")
@@ -89,6 +105,7 @@ func (op Configure) plan(ctx context.Context, admin runtime.Admin) (Configured, 
 	}
 	result := Configured{Settings: settings, HasArchive: admin.Archive() != nil}
 	result.IdempotencyWindow = cmp.Or(op.IdempotencyWindow, settings.IdempotencyWindow)
+	result.Entities = settings.Entities && !op.UnmarkEntities
 	if op.Batch != nil {
 		result.Batch = *op.Batch
 	}

@@ -19,6 +19,8 @@ type Stream struct {
 	// InArchive describes the archived part of the stream. Only [DescribeStream] sets it, and only
 	// if the archive contains the stream.
 	InArchive *archive.Stream
+	// Entities is that of [runtime.Settings]. Only [DescribeStream] sets it.
+	Entities bool
 	// Totals is zero in the result of a [ListStreams] without WithTotals.
 	Totals Totals
 }
@@ -101,6 +103,11 @@ func (op DescribeStream) Run(ctx context.Context, sys *System) (Stream, error) {
 		if err := CheckExists(ctx, s); err != nil {
 			return Stream{}, err
 		}
+		settings, err := s.Admin().Settings(ctx)
+		if err != nil {
+			return Stream{}, err
+		}
+		stream.Entities = settings.Entities
 		if sys.ListArchived == nil {
 			return stream, nil
 		}

@@ -44,7 +44,7 @@ type Parts struct {
 // Runtime starts and reaches the actors of a stream. Package runtime implements it.
 type Runtime interface {
 	// Start starts the actor that routes calls to the entities, and registers stats as the source
-	// of their counters. It fails if the stream is read-only.
+	// of their counters. It sets the stream's entity mark, and fails if the stream is read-only.
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
 	// maxActive is the limit of active entities.

@@ -63,13 +63,18 @@ func NewWithDialer(name string, dial func(context.Context) (net.Conn, error)) *C
 
 // Stream is a stream of the server, or one key of it.
 type Stream struct {
+	// Force allows appends although the stream belongs to entities.
+	Force bool
+
 	client *Client
 	name   evtlog.StreamName
 	key    string
 }
 
 // Stream returns a handle for the records of one key, or for the whole stream if key is empty.
-func (c *Client) Stream(name evtlog.StreamName, key string) *Stream { return &Stream{c, name, key} }
+func (c *Client) Stream(name evtlog.StreamName, key string) *Stream {
+	return &Stream{client: c, name: name, key: key}
+}
 
 // Backup downloads a backup in the format that backup.Unpack reads. The caller must close the
 // result.
@@ -229,7 +234,11 @@ func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) (re
 
 // post appends an array of records, and returns the ID of the last one.
 func (s *Stream) post(ctx context.Context, array []byte) (evtid.ID, error) {
-	r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}}, body: array})
+	query := url.Values{"records": {""}}
+	if s.Force {
+		query.Set("force", "true")
+	}
+	r, err := s.call(ctx, request{method: http.MethodPost, query: query, body: array})
 	if err != nil {
 		return evtid.ID{}, err
 	}

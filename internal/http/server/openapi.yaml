@@ -137,6 +137,10 @@ paths:
           in: query
           description: Respond only after the records are archived. A stream with commit durability, the default, always waits.
           schema: {type: string, enum: [archive]}
+        - name: force
+          in: query
+          description: Append although the stream belongs to entities. A record that the entity cannot decode fails the later calls for its key.
+          schema: {type: boolean, enum: [true]}
         - name: records
           in: query
           description: The body contains complete records in the format that a read returns, instead of events. Their `id` and `at` are ignored.
@@ -172,7 +176,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "405": {description: The stream is read-only., content: {text/plain: {schema: {type: string}}}}
         "408": {description: The server timed out reading the body. Nothing was appended., content: {text/plain: {schema: {type: string}}}}
-        "409": {description: "Nothing was appended. Either the original append with this `Idempotency-Key` was lost or erased, or another writer appended a higher ID to a `strict` stream.", content: {text/plain: {schema: {type: string}}}}
+        "409": {description: "Nothing was appended. The stream belongs to entities, the original append with this `Idempotency-Key` was lost or erased, or another writer appended a higher ID to a `strict` stream.", content: {text/plain: {schema: {type: string}}}}
         "412":
           description: Nothing was appended, because the `if-last` precondition failed. `Stream-Next-Offset` is the actual last ID.
           headers:

@@ -332,6 +332,7 @@ func (w *workload) administerGroup() {
 		func() { w.log.Group(w.group).Seek(w.ctx, w.recentID(), w.watermark, false) },
 		func() { w.log.Group(w.group).SeekBack(w.ctx, w.recentID()) },
 		func() { w.log.Group(w.group).SetPaused(w.ctx, w.oneIn(2)) },
+		func() { w.log.SetEntityMark(w.ctx, w.oneIn(2)) },
 		func() { w.log.Group(w.group).SetDelay(w.ctx, w.delay(), w.oneIn(2)) },
 	)
 	if w.oneIn(10) {

@@ -88,6 +88,8 @@ type GroupPositions struct {
 	// Lagging is true if any group without a delay is lagging. Delayed groups are ignored, because
 	// they may lag permanently.
 	Lagging bool
+	// Entities is true if the stream has the entity mark.
+	Entities bool
 
 	// goals contains each group's position at its first page. The listing ends once it has passed
 	// that position, because it might never catch up with a group that keeps reading.
@@ -170,7 +172,7 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 // above its position in known.
 func (ps *Positions) readPage(ctx context.Context, in State, stored, groups []string, known map[string]Position) (positionsPage, error) {
 	redrive := redriveKeys(ps.log.stream, "")
-	keys := []string{ps.log.stream.Key(), PositionsVersionKey(ps.log.stream), ps.log.stream.Archived(), PausedKey(ps.log.stream), redrive.groups, DelaysKey(ps.log.stream)}
+	keys := []string{ps.log.stream.Key(), PositionsVersionKey(ps.log.stream), ps.log.stream.Archived(), PausedKey(ps.log.stream), redrive.groups, DelaysKey(ps.log.stream), EntityMarkKey(ps.log.stream)}
 	args := []any{ps.log.stream.CatchUpStream(""), redrive.queue, redriveSuffix, rowsPerCall, len(stored)}
 	for _, group := range stored {
 		args = append(args, group)
@@ -185,7 +187,7 @@ func (ps *Positions) readPage(ctx context.Context, in State, stored, groups []st
 func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
 	var version, published string
 	var groups []any
-	if err := scan(reply, &version, &published, &page.Lost, &page.Deleted, &groups, &page.notReached); err != nil {
+	if err := scan(reply, &version, &published, &page.Lost, &page.Deleted, &groups, &page.notReached, &page.Entities); err != nil {
 		return page, err
 	}
 	page.Version, err = idAtOrBelow(version)

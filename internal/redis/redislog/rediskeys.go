@@ -38,6 +38,9 @@ func PausedKey(s keyspace.StreamName) string { return s.Prefix() + "paused" }
 // DelaysKey returns the key of the set of group delays.
 func DelaysKey(s keyspace.StreamName) string { return s.Prefix() + "delays" }
 
+// EntityMarkKey returns the key of the string that exists if the stream belongs to entities.
+func EntityMarkKey(s keyspace.StreamName) string { return s.Prefix() + "entities" }
+
 // LeaseKey returns the key of a lease, such as "archive".
 func LeaseKey(s keyspace.StreamName, name string) string { return s.Prefix() + "lease:" + name }
 

@@ -14,6 +14,7 @@ func TestRedisKeysKeepTheirStoredNames(t *testing.T) {
 		"missed:x":  MissedKey(s, "x"),
 		"paused":    PausedKey(s),
 		"delays":    DelaysKey(s),
+		"entities":  EntityMarkKey(s),
 		"lease:x":   LeaseKey(s, "x"),
 		"keyindex":  IndexKey(s),
 		"lastids":   LastIDsKey(s),

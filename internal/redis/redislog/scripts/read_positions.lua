@@ -3,7 +3,8 @@
 -- call continues from there.
 --
 -- Reply: the version; the watermark or ''; the stored groups that have only their catch-up stream; the
--- stored groups that have nothing; a list of the groups; and the names of the groups that were not reached.
+-- stored groups that have nothing; a list of the groups; the names of the groups that were not reached;
+-- and 1 if the stream has the entity mark.
 --
 -- A group is a list of its name; its position in the live stream, or '' if it is lagging; the ID up to
 -- which it has read its catch-up stream; 1 if it is paused; its delay in ms; the length at which a list was
@@ -25,7 +26,8 @@ local watermark = KEYS[3]      -- the published watermark
 local paused = KEYS[4]         -- the set of paused groups
 local redrive_groups = KEYS[5] -- the set of groups whose redrive queue has items
 local delays = KEYS[6]         -- the set of group delays
-local epoch_key = KEYS[7]      -- the epoch hash
+local entity_mark = KEYS[7]    -- the entity mark
+local epoch_key = KEYS[8]      -- the epoch hash
 
 local catch_up_prefix = ARGV[1]         -- the prefix of the Redis keys of catch-up streams
 local redrive_prefix = ARGV[2]          -- the prefix of the Redis keys of redrive queues
@@ -100,4 +102,5 @@ for i = 6, last_stored do
     table.insert(is_catch_up_stream(catch_up_prefix .. group, group) and lost or deleted, group)
   end
 end
-return {read_version(version), redis.call('GET', watermark) or '', lost, deleted, groups, not_reached}
+local marked = redis.call('EXISTS', entity_mark)
+return {read_version(version), redis.call('GET', watermark) or '', lost, deleted, groups, not_reached, marked}
