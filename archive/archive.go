@@ -61,8 +61,8 @@ type Archive interface {
 	// Each new span in to.Lost must lie at or below Dropped, or begin immediately after the
 	// watermark. Otherwise Drop returns a [*ConflictError] and leaves the floor unchanged.
 	//
-	// Before raising the floor, Drop adds keys, which may be in any order, to the index behind
-	// Spans. A restore uses this to index records that exist only in the bucket.
+	// Before raising the floor, Drop adds keys, which may be in any order, to the indexes behind
+	// Spans and Keys. A restore uses this to index records that exist only in the bucket.
 	Drop(ctx context.Context, stream evtlog.StreamName, to Floor, keys ...KeySpan) error
 
 	// Count returns a histogram of a stream's records without reading them all. cuts holds the
@@ -88,10 +88,28 @@ type Archive interface {
 	//
 	// The spans lie within r and above [Floor.Deleted], and do not overlap. A span extends from the
 	// key's first to its last record in one storage block, so it can include records of other keys.
-	// Occasionally a span contains no record of the key at all, for example after an erasure.
+	// Occasionally a span contains no record of the key at all, because the index stores hashes.
 	// A record with several key fields is indexed under each of them, so that an erasure finds it.
 	Spans(ctx context.Context, stream evtlog.StreamName, r Range, limit int) ([]Span, error)
+
+	// Keys lists the keys that have records above [Floor.Deleted], including records that were moved to
+	// a bucket. It returns the first limit keys, in byte order, that begin with prefix and are greater
+	// than after. limit is between 1 and [MaxKeys]. If the result is full, pass its last key as after to
+	// request more. The result reflects every change that returned before the call.
+	//
+	// Rarely, a listed key has no readable record, for example because its records were lost.
+	Keys(ctx context.Context, stream evtlog.StreamName, prefix, after string, limit int) ([]string, error)
+
+	// Forget is the last step of an erasure. It removes each key's spans up to and including the key's ID
+	// in through, and removes the key from the result of Keys unless the key has later records. Those spans
+	// are how an erasure finds records, so the records must already be gone from the archive and the bucket.
+	//
+	// Forget is safe to retry. It reads the stream's whole list of keys, so pass many keys in one call.
+	Forget(ctx context.Context, stream evtlog.StreamName, through map[string]evtid.ID) error
 }
+
+// MaxKeys is the largest limit that [Archive.Keys] accepts.
+const MaxKeys = MaxSpans
 
 // MaxSpans is the largest limit that [Archive.Spans] accepts.
 const MaxSpans = 4096
@@ -259,7 +277,7 @@ type Span struct {
 // A KeySpan is an entry for an archive's key index, which states that Span may contain records with
 // Key. Keep spans short, because a read by key scans each span completely.
 type KeySpan struct {
-	// Key is the record key. It must not be empty.
+	// Key is the record key. It must pass [evtlog.CheckKey].
 	Key string
 	Span
 }

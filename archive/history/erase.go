@@ -55,7 +55,14 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 		erased += n
 		return err
 	})
-	return erased, a.wrap(err)
+	if err != nil {
+		return erased, a.wrap(err)
+	}
+	through := map[string]evtid.ID{}
+	for key := range q.Keys {
+		through[key] = w
+	}
+	return erased, a.Forget(ctx, stream, through)
 }
 
 // checkNotEmpty protects against a misconfigured bucket, where an erasure would appear to succeed

@@ -35,6 +35,7 @@ var requiredAccess = map[string]accessLevel{
 	pb.ArchiveServiceStatusProcedure:    clientAccess,
 	pb.ArchiveServiceVerifyProcedure:    clientAccess,
 	pb.ArchiveServiceSpansProcedure:     clientAccess,
+	pb.ArchiveServiceKeysProcedure:      clientAccess,
 	pb.ArchiveServiceCountProcedure:     clientAccess,
 	pb.ArchiveServiceDropProcedure:      appendAccess,
 	pb.ArchiveServiceAppendProcedure:    appendAccess,

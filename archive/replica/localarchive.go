@@ -120,6 +120,16 @@ func (a *localArchive) Spans(ctx context.Context, stream evtlog.StreamName, r ar
 	return a.remote.Spans(ctx, stream, r, limit)
 }
 
+// Keys implements archive.Archive; errors are those of client.Client.
+func (a *localArchive) Keys(ctx context.Context, stream evtlog.StreamName, prefix, after string, limit int) ([]string, error) {
+	return a.remote.Keys(ctx, stream, prefix, after, limit)
+}
+
+// Forget implements archive.Archive; errors are those of client.Client.
+func (a *localArchive) Forget(ctx context.Context, stream evtlog.StreamName, through map[string]evtid.ID) error {
+	return a.remote.Forget(ctx, stream, through)
+}
+
 // Read implements archive.Archive. It reads the local file, once that file has reached both
 // r.AtLeast and the newest watermark that this process has seen. If the file fails, the read
 // continues on another node.

@@ -203,6 +203,15 @@ func (m *member) spans(ctx context.Context, stream evtlog.StreamName, r archive.
 	return spans, m.failOver(err)
 }
 
+// keys is a linearizable read of a page of a stream's keys.
+func (m *member) keys(ctx context.Context, stream evtlog.StreamName, prefix, after string, limit int) ([]string, error) {
+	if _, err := m.bounds(ctx, stream); err != nil {
+		return nil, err
+	}
+	keys, err := m.store.Keys(ctx, stream, prefix, after, limit)
+	return keys, m.failOver(err)
+}
+
 // count returns counts from this node's file, if that reaches the last cut within catchUpTimeout.
 func (m *member) count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	if err := tier.CheckCuts(cuts); err != nil {

@@ -228,6 +228,23 @@ func (s service) Spans(ctx context.Context, req *connect.Request[pb.SpansRequest
 	return reply(&pb.SpansResponse{Spans: block.AppendSpans(nil, spans...)}, err)
 }
 
+func (s service) Keys(ctx context.Context, req *connect.Request[pb.KeysRequest]) (*connect.Response[pb.KeysResponse], error) {
+	stream, err := checkStream(req.Msg.GetStream())
+	if err != nil {
+		return reply[pb.KeysResponse](nil, err)
+	}
+	m, err := s.leader()
+	if err != nil {
+		return reply[pb.KeysResponse](nil, err)
+	}
+	keys, err := m.keys(ctx, stream, string(req.Msg.GetPrefix()), string(req.Msg.GetAfter()), int(req.Msg.GetLimit()))
+	res := &pb.KeysResponse{}
+	for _, key := range keys {
+		res.Keys = append(res.Keys, []byte(key))
+	}
+	return reply(res, err)
+}
+
 func readRequest(msg *pb.ReadRequest) (evtlog.StreamName, archive.Range, error) {
 	stream, streamErr := checkStream(msg.GetStream())
 	after, afterErr := replicaapi.IDFromWire(msg.GetAfter())

@@ -127,6 +127,10 @@ func (d *dryArchive) Drop(ctx context.Context, stream evtlog.StreamName, to arch
 	return errors.Join(floorErr, err)
 }
 
+func (d *dryArchive) Forget(context.Context, evtlog.StreamName, map[string]evtid.ID) error {
+	return nil
+}
+
 // maxReadAttempts limits the attempts to read data that is being replaced concurrently, for example
 // by an upload or an erasure.
 const maxReadAttempts = 50

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -13,21 +14,25 @@ import (
 )
 
 const (
-	dropMagic   = "EVD\x01"
+	dropMagic   = "EVD\x02"
 	spanSize    = 16
 	ownerSize   = 8
 	hashSize    = 5
 	keySpanSize = hashSize + spanSize
 	// maxKeysPerDrop limits the key spans in one encoded drop.
 	maxKeysPerDrop = 8192
+	// maxListedPerDrop limits the listed keys in one encoded drop, so that the longest keys fit.
+	maxListedPerDrop = 2048
+
+	// The values of a drop's action byte.
+	actionAdd, actionForget = 0, 1
 )
 
 // HashBits is the number of significant bits in a [KeyHash]. A collision only makes a read by key
 // search additional blocks.
 const HashBits = 8 * hashSize
 
-// A KeyHash represents a record key in the key index. The index stores hashes so that it never
-// retains the text of an erased key.
+// A KeyHash represents a record key in the key index.
 type KeyHash uint64
 
 // HashKey returns the first [HashBits] of the key's SHA-256.
@@ -45,22 +50,42 @@ func appendHash(dst []byte, hash KeyHash) []byte {
 
 // A KeySpan is a range of IDs that contains records whose key has the given hash.
 type KeySpan struct {
+	// Key is not encoded, so it is empty in a parsed drop.
+	Key  string
 	Hash KeyHash
 	archive.Span
 }
 
+// A ListedKey is an element of a stream's key list. The key has a record at or above ID.
+type ListedKey struct {
+	Key string
+	ID  evtid.ID
+}
+
 // A Drop is the command behind [archive.Archive.Drop]. It raises a stream's floor, so that the
-// archive can discard older records, and adds Keys to the stream's key index.
+// archive can discard older records, adds Keys to the stream's key index, and adds Listed to its key list.
 type Drop struct {
 	Stream evtlog.StreamName
 	Floor  archive.Floor
 	Keys   []KeySpan
+	Listed []ListedKey
+	// Forget removes Keys and Listed instead. A key stays listed if it has a span above its ID in Listed.
+	Forget bool
 }
 
 // Encode is the inverse of [ParseDrop].
 func (d Drop) Encode() []byte {
 	b := appendString([]byte(dropMagic), string(d.Stream))
 	b = appendString(b, string(EncodeFloor(d.Floor)))
+	action := byte(actionAdd)
+	if d.Forget {
+		action = actionForget
+	}
+	var listed []byte
+	for _, k := range d.Listed {
+		listed = binary.BigEndian.AppendUint64(appendString(listed, k.Key), Word(k.ID))
+	}
+	b = appendString(append(b, action), string(listed))
 	for _, k := range d.Keys {
 		b = AppendSpans(appendHash(b, k.Hash), k.Span)
 	}
@@ -72,13 +97,16 @@ func (d Drop) Encode() []byte {
 // archive.ErrRejected.
 func EncodeDrops(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
 	hashed := make([]KeySpan, len(keys))
+	listed := make([]ListedKey, len(keys))
 	for i, k := range keys {
-		if k.Key == "" {
-			return nil, fmt.Errorf("cannot drop records of %s: %w: the span at %q must have a key", stream, archive.ErrRejected, k.First)
+		if evtlog.CheckKey(k.Key) != nil {
+			return nil, fmt.Errorf("cannot drop records of %s: %w: the span at %q must have a valid key", stream, archive.ErrRejected, k.First)
 		}
-		hashed[i] = KeySpan{HashKey(k.Key), k.Span}
+		hashed[i] = KeySpan{Hash: HashKey(k.Key), Span: k.Span}
+		listed[i] = ListedKey{Key: k.Key, ID: k.Last}
 	}
-	drops = append(EncodeKeyDrops(stream, hashed), Drop{Stream: stream, Floor: to}.Encode())
+	drops = slices.Concat(EncodeKeyDrops(stream, hashed), EncodeListDrops(stream, listed))
+	drops = append(drops, Drop{Stream: stream, Floor: to}.Encode())
 	for _, b := range drops {
 		if _, err := ParseDrop(b); err != nil {
 			return nil, err
@@ -97,6 +125,20 @@ func EncodeKeyDrops(stream evtlog.StreamName, keys []KeySpan) (drops [][]byte) {
 	return drops
 }
 
+// EncodeListDrops encodes drops that only add keys to the key list. It overwrites keys.
+func EncodeListDrops(stream evtlog.StreamName, keys []ListedKey) (drops [][]byte) {
+	for batch := range slices.Chunk(SortListed(keys), maxListedPerDrop) {
+		drops = append(drops, Drop{Stream: stream, Listed: batch}.Encode())
+	}
+	return drops
+}
+
+// SortListed sorts keys in place, and keeps one element for each key.
+func SortListed(keys []ListedKey) []ListedKey {
+	slices.SortFunc(keys, func(a, b ListedKey) int { return strings.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(keys, func(a, b ListedKey) bool { return a.Key == b.Key })
+}
+
 // IsDrop reports whether data is a drop and not a block.
 func IsDrop(data []byte) bool { return bytes.HasPrefix(data, []byte(dropMagic)) }
 
@@ -109,15 +151,41 @@ func ParseDrop(data []byte) (Drop, error) {
 	if err := d.Stream.CheckInArchive(); err != nil {
 		return d, fmt.Errorf("cannot drop records: %w: %w", archive.ErrRejected, err)
 	}
+	if ok {
+		rest, ok = d.decodeListed(rest)
+	}
 	for ; ok && len(rest) >= keySpanSize; rest = rest[keySpanSize:] {
 		k := KeySpan{Hash: decodeHash(rest)}
 		k.Span, ok = decodeSpan(rest[hashSize:])
 		d.Keys = append(d.Keys, k)
 	}
 	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxOversizeBytes {
-		return d, fmt.Errorf("cannot drop records of %s: %w: each span must have two IDs with First <= Last, and all spans must fit in %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
+		return d, fmt.Errorf("cannot drop records of %s: %w: each key must be valid, each span must have two IDs with First <= Last, and all spans must fit in %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
 	}
 	return d, nil
+}
+
+// decodeListed sets Forget and Listed from the start of b, and returns the rest of b.
+func (d *Drop) decodeListed(b []byte) (rest []byte, ok bool) {
+	if len(b) == 0 || b[0] > actionForget {
+		return nil, false
+	}
+	d.Forget = b[0] == actionForget
+	listed, rest := cutBytes(b[1:])
+	for len(listed) > 0 {
+		key, word := cutBytes(listed)
+		if len(word) < 8 {
+			return nil, false
+		}
+		k := ListedKey{Key: string(key)}
+		k.ID, ok = ID(binary.BigEndian.Uint64(word))
+		if !ok || evtlog.CheckKey(k.Key) != nil {
+			return nil, false
+		}
+		d.Listed = append(d.Listed, k)
+		listed = word[8:]
+	}
+	return rest, listed != nil
 }
 
 // EncodeFloor encodes f.Deleted, f.Dropped, f.Owner and f.Lost, in that order.

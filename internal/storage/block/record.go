@@ -241,15 +241,15 @@ func (b Block) Keys() ([]KeySpan, error) {
 // keyList builds the result of [Block.Keys] from records in ascending order.
 type keyList struct {
 	spans []KeySpan
-	// index maps a hash to its position in spans.
-	index map[KeyHash]int
+	// index maps a key to its position in spans.
+	index map[string]int
 }
 
 // newKeyList returns an empty list for the given number of records.
 func newKeyList(records int) keyList {
 	const maxExpectedKeys = 128 // the records of a large block often share their keys
 	n := min(records, maxExpectedKeys)
-	return keyList{spans: make([]KeySpan, 0, n), index: make(map[KeyHash]int, n)}
+	return keyList{spans: make([]KeySpan, 0, n), index: make(map[string]int, n)}
 }
 
 // add extends the span of each key of the encoded record, as defined by wire.ErasableKeys.
@@ -258,18 +258,19 @@ func (l *keyList) add(id evtid.ID, record []byte) {
 		var key []byte
 		key, rest = cutKey(rest)
 		if len(key) > 0 {
-			l.extend(HashKey(key), id)
+			l.extend(key, id)
 		}
 	}
 }
 
-func (l *keyList) extend(hash KeyHash, id evtid.ID) {
-	if i, seen := l.index[hash]; seen {
+func (l *keyList) extend(key []byte, id evtid.ID) {
+	if i, seen := l.index[string(key)]; seen {
 		l.spans[i].Last = id
 		return
 	}
-	l.index[hash] = len(l.spans)
-	l.spans = append(l.spans, KeySpan{hash, archive.Span{First: id, Last: id}})
+	k := KeySpan{Key: string(key), Hash: HashKey(key), Span: archive.Span{First: id, Last: id}}
+	l.index[k.Key] = len(l.spans)
+	l.spans = append(l.spans, k)
 }
 
 // scan calls visit for each encoded record until visit returns false. visit must not retain the

@@ -5,7 +5,7 @@
 // hold a command from package block: either a block of one stream's records, or a drop, which
 // raises a stream's floor (see [archive.Floor]). Applying an entry updates the floors and two
 // indexes. The block index maps a stream and an ID to the entry that contains the record, and the
-// key index maps a record key to ranges of IDs.
+// key index maps a record key to ranges of IDs. The key list contains the keys themselves, in order.
 //
 // A local archive stores and applies an entry in one transaction. On a Raft node the log doubles as
 // the Raft log, so records are written only once: Raft calls [Store.StoreEntries] first, and

@@ -19,11 +19,12 @@ var (
 	bucketChains    = []byte("chains") // sequence divisible by ChainInterval → chain up to it
 	bucketFloors    = []byte("floors") // stream → floor, checksum
 	bucketKeys      = []byte("places") // stream, 0, end of a run, hash and ID of the last posting → postings, checksum
+	bucketKeyList   = []byte("keys")   // stream, 0, record key → an ID at or below the key's last record, checksum
 	bucketUnindexed = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState     = []byte("state")  // the keys below
 
 	// buckets lists the buckets in the order in which a snapshot contains them.
-	buckets = [][]byte{bucketState, bucketFloors, bucketKeys, bucketLog, bucketUnindexed, bucketChains, bucketIndex}
+	buckets = [][]byte{bucketState, bucketFloors, bucketKeys, bucketKeyList, bucketLog, bucketUnindexed, bucketChains, bucketIndex}
 
 	keyLastCollected = []byte("cut") // highest sequence that was garbage-collected
 	keyFormat        = []byte("format")
@@ -34,7 +35,7 @@ var (
 	keyLabel         = []byte("label")   // text, checksum
 	keyWAL           = []byte("wal")     // salt, position; exists exactly while the file depends on a write-ahead log
 
-	format = []byte("EVTVOL\x00\x08")
+	format = []byte("EVTVOL\x00\x09")
 )
 
 const (

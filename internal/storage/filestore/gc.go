@@ -84,7 +84,7 @@ func (store *Store) RunGC(ctx context.Context, failed func(error)) {
 }
 
 // CollectGarbage deletes obsolete entries that were stored before the given time, and the key index
-// rows of deleted records. It may leave work for a later call, for example while a snapshot is
+// and key list rows of deleted records. It may leave work for a later call, for example while a snapshot is
 // open.
 func (store *Store) CollectGarbage(ctx context.Context, before time.Time) error {
 	for store.freeBytes() <= maxFreeBytes || store.collector.debtBytes.Load() > 0 {
@@ -115,7 +115,7 @@ func (store *Store) collectStep(ctx context.Context, before time.Time) (more boo
 	if s.lastSnapshotAt.Load() > before.UnixNano() { // the receiver needs the entries after its snapshot
 		return false, nil
 	}
-	p := &gcPlan{gcPosition: &s.gcPosition, before: before, applied: store.State().Sequence, budget: gcStepBytes}
+	p := &gcPlan{store: store, gcPosition: &s.gcPosition, before: before, applied: store.State().Sequence, budget: gcStepBytes}
 	err = store.executePlan(ctx, p)
 	if err != nil {
 		s.gcPosition = gcPosition{}
@@ -135,18 +135,23 @@ func (store *Store) executePlan(ctx context.Context, p *gcPlan) error {
 	if err := store.view(p.choose); err != nil {
 		return err
 	}
-	if len(p.rows) == 0 {
+	if len(p.rows) == 0 && len(p.expired) == 0 {
 		return nil
 	}
 	// Publish the boundary before deleting, so that no reader mistakes a missing entry for damage.
 	store.lastCollected.Store(max(store.LastCollected(), p.lastSequence))
 	return store.withBallast(func() error {
-		return store.update(func(tx *bbolt.Tx) error { return store.deleteRows(tx, p.rows) })
+		return store.update(func(tx *bbolt.Tx) error { return store.deleteRows(tx, p) })
 	})
 }
 
-func (store *Store) deleteRows(tx *bbolt.Tx, rows []obsoleteRow) error {
-	for _, r := range rows {
+func (store *Store) deleteRows(tx *bbolt.Tx, p *gcPlan) error {
+	for _, e := range p.expired {
+		if err := store.unlistExpired(tx, e); err != nil {
+			return err
+		}
+	}
+	for _, r := range p.rows {
 		if err := tableOf(tx, r.bucket).Delete(r.key); err != nil {
 			return err
 		}
@@ -165,6 +170,7 @@ const (
 type gcPosition struct {
 	// streamIndex rotates through the streams, so that a large stream cannot starve the others.
 	streamIndex int
+	listScans   map[evtlog.StreamName]listScan
 }
 
 type obsoleteRow struct{ bucket, key []byte }
@@ -172,11 +178,13 @@ type obsoleteRow struct{ bucket, key []byte }
 // A gcPlan selects the rows that one step deletes. It does not modify the file.
 type gcPlan struct {
 	*gcPosition
+	store   *Store
 	before  time.Time
 	applied uint64
 	budget  int64
 
-	rows []obsoleteRow
+	rows    []obsoleteRow
+	expired []expiredKeys
 	// lastSequence is the highest sequence among the selected entries.
 	lastSequence uint64
 	// freedBytes is the total size of the selected values.
@@ -203,6 +211,7 @@ func (p *gcPlan) choose(tx *bbolt.Tx) error {
 			return err
 		}
 		p.chooseKeys(tx, stream, f.Deleted)
+		p.chooseExpiredKeys(tx, stream, f.Deleted)
 	}
 	return nil
 }
@@ -293,7 +302,7 @@ var endOfTime = time.Unix(0, math.MaxInt64)
 
 // CompactSize estimates the size of the file after Compact. It changes nothing.
 func (store *Store) CompactSize() (size int64, err error) {
-	p := &gcPlan{gcPosition: new(gcPosition), before: endOfTime, applied: store.State().Sequence, budget: math.MaxInt64}
+	p := &gcPlan{store: store, gcPosition: new(gcPosition), before: endOfTime, applied: store.State().Sequence, budget: math.MaxInt64}
 	err = store.view(func(tx *bbolt.Tx) error {
 		size = tx.Size()
 		return p.choose(tx)

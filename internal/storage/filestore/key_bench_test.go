@@ -14,15 +14,18 @@ import (
 // benchKeys is the number of keys in an entityStream.
 const benchKeys = 10_000
 
-// An entityStream appends small records with random keys, as the commands of entities do.
+// An entityStream appends small records with keys, as the commands of entities do.
 type entityStream struct {
 	store *Store
+	key   func(n int) string
 	last  int
 }
 
+func knownKey(int) string { return strconv.Itoa(rand.IntN(benchKeys)) }
+
 // newEntityStream returns a stream that already has about 100,000 records.
 func newEntityStream(b *testing.B) *entityStream {
-	s := &entityStream{store: openAt(b, filepath.Join(b.TempDir(), "archive.db"))}
+	s := &entityStream{store: openAt(b, filepath.Join(b.TempDir(), "archive.db")), key: knownKey}
 	s.store.db.NoSync = true
 	for s.last < 100_000 {
 		s.append(b, 32)
@@ -37,7 +40,7 @@ func newEntityStream(b *testing.B) *entityStream {
 func (s *entityStream) append(b *testing.B, count int) {
 	records := make([]evtlog.Record, count)
 	for i := range records {
-		key := evtlog.F(evtlog.KeyField, strconv.Itoa(rand.IntN(benchKeys)))
+		key := evtlog.F(evtlog.KeyField, s.key(s.last+i))
 		records[i] = evtlog.Record{ID: id(s.last + 1 + i), Fields: []evtlog.Field{key, evtlog.F("data", `{"player":"ada","points":3}`)}}
 	}
 	if _, err := s.store.Append(b.Context(), feed, id(s.last), records); err != nil {
@@ -77,4 +80,19 @@ func BenchmarkKeyedRead(b *testing.B) {
 	b.Run("last record", readFirst("", true))
 	b.Run("absent key", readFirst("absent", false))
 	b.Run("absent key in reverse", readFirst("absent", true))
+}
+
+// BenchmarkKeyListCost appends 32 records at a time. Use -benchtime=30000x to reach a million keys.
+func BenchmarkKeyListCost(b *testing.B) {
+	appendWith := func(key func(n int) string) func(*testing.B) {
+		return func(b *testing.B) {
+			s := &entityStream{store: openAt(b, filepath.Join(b.TempDir(), "archive.db")), key: key}
+			for b.Loop() {
+				s.append(b, 32)
+			}
+		}
+	}
+	b.Run("known keys", appendWith(knownKey))
+	b.Run("ascending new keys", appendWith(func(n int) string { return fmt.Sprintf("%016x", n) }))
+	b.Run("random new keys", appendWith(func(int) string { return fmt.Sprintf("%016x", rand.Uint64()) }))
 }

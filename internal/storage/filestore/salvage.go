@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -244,7 +245,7 @@ func (s *Salvage) copyEntry(e Entry) error {
 	return s.out.send(b.Data)
 }
 
-// copyEnds handles the gaps and the damaged blocks that no intact block follows.
+// copyEnds handles the gaps and the damaged blocks that no intact block follows, and copies the key lists.
 func (s *Salvage) copyEnds() error {
 	ends, err := s.ends()
 	if err != nil {
@@ -258,6 +259,25 @@ func (s *Salvage) copyEnds() error {
 		if err := s.fillThrough(stream, evtid.Later(end.Watermark, tier.FloorEnd(stream.Floor))); err != nil {
 			return err
 		}
+		if err := s.copyKeyList(stream); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyKeyList copies the listed keys whose records are in the bucket or lost. If the list is damaged, the
+// blocks and the bucket rebuild it, without the keys that have lost all their records.
+func (s *Salvage) copyKeyList(stream *archive.Stream) error {
+	err := errors.Join(s.checkPages(bucketKeyList), s.checkPages(bucketKeys))
+	if err == nil {
+		err = s.old.sendKeyList(stream.Name, stream.Watermark, s.out.send)
+	}
+	if !IsDamage(err) {
+		return err
+	}
+	if stream.Floor.NeedsBucket() && !slices.Contains(s.Unindexed, stream.Name) {
+		s.Unindexed = append(s.Unindexed, stream.Name)
 	}
 	return nil
 }

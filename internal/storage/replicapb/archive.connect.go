@@ -48,6 +48,8 @@ const (
 	ArchiveServiceDropProcedure = "/evtlog.archive.v1.ArchiveService/Drop"
 	// ArchiveServiceSpansProcedure is the fully-qualified name of the ArchiveService's Spans RPC.
 	ArchiveServiceSpansProcedure = "/evtlog.archive.v1.ArchiveService/Spans"
+	// ArchiveServiceKeysProcedure is the fully-qualified name of the ArchiveService's Keys RPC.
+	ArchiveServiceKeysProcedure = "/evtlog.archive.v1.ArchiveService/Keys"
 	// ArchiveServiceCountProcedure is the fully-qualified name of the ArchiveService's Count RPC.
 	ArchiveServiceCountProcedure = "/evtlog.archive.v1.ArchiveService/Count"
 	// ArchiveServiceStatusProcedure is the fully-qualified name of the ArchiveService's Status RPC.
@@ -74,10 +76,12 @@ type ArchiveServiceClient interface {
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
 	// Read streams the records of a range. Every node serves it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest]) (*connect.ServerStreamForClient[ReadResponse], error)
-	// Drop raises the floor of a stream. Only the leader serves it. Needs the token.
+	// Drop raises the floor of a stream, or forgets erased keys. Only the leader serves it. Needs the token.
 	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
 	// Spans returns where a key has records. Only the leader serves it.
 	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
+	// Keys returns a page of the keys of a stream. Only the leader serves it, so it is linearizable.
+	Keys(context.Context, *connect.Request[KeysRequest]) (*connect.Response[KeysResponse], error)
 	// Count returns the numbers of records between ids. Only the leader serves it.
 	Count(context.Context, *connect.Request[CountRequest]) (*connect.Response[CountResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
@@ -140,6 +144,12 @@ func NewArchiveServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(archiveServiceMethods.ByName("Spans")),
 			connect.WithClientOptions(opts...),
 		),
+		keys: connect.NewClient[KeysRequest, KeysResponse](
+			httpClient,
+			baseURL+ArchiveServiceKeysProcedure,
+			connect.WithSchema(archiveServiceMethods.ByName("Keys")),
+			connect.WithClientOptions(opts...),
+		),
 		count: connect.NewClient[CountRequest, CountResponse](
 			httpClient,
 			baseURL+ArchiveServiceCountProcedure,
@@ -192,6 +202,7 @@ type archiveServiceClient struct {
 	read      *connect.Client[ReadRequest, ReadResponse]
 	drop      *connect.Client[DropRequest, DropResponse]
 	spans     *connect.Client[SpansRequest, SpansResponse]
+	keys      *connect.Client[KeysRequest, KeysResponse]
 	count     *connect.Client[CountRequest, CountResponse]
 	status    *connect.Client[StatusRequest, StatusResponse]
 	verify    *connect.Client[VerifyRequest, VerifyResponse]
@@ -224,6 +235,11 @@ func (c *archiveServiceClient) Drop(ctx context.Context, req *connect.Request[Dr
 // Spans calls evtlog.archive.v1.ArchiveService.Spans.
 func (c *archiveServiceClient) Spans(ctx context.Context, req *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error) {
 	return c.spans.CallUnary(ctx, req)
+}
+
+// Keys calls evtlog.archive.v1.ArchiveService.Keys.
+func (c *archiveServiceClient) Keys(ctx context.Context, req *connect.Request[KeysRequest]) (*connect.Response[KeysResponse], error) {
+	return c.keys.CallUnary(ctx, req)
 }
 
 // Count calls evtlog.archive.v1.ArchiveService.Count.
@@ -271,10 +287,12 @@ type ArchiveServiceHandler interface {
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
 	// Read streams the records of a range. Every node serves it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest], *connect.ServerStream[ReadResponse]) error
-	// Drop raises the floor of a stream. Only the leader serves it. Needs the token.
+	// Drop raises the floor of a stream, or forgets erased keys. Only the leader serves it. Needs the token.
 	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
 	// Spans returns where a key has records. Only the leader serves it.
 	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
+	// Keys returns a page of the keys of a stream. Only the leader serves it, so it is linearizable.
+	Keys(context.Context, *connect.Request[KeysRequest]) (*connect.Response[KeysResponse], error)
 	// Count returns the numbers of records between ids. Only the leader serves it.
 	Count(context.Context, *connect.Request[CountRequest]) (*connect.Response[CountResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
@@ -333,6 +351,12 @@ func NewArchiveServiceHandler(svc ArchiveServiceHandler, opts ...connect.Handler
 		connect.WithSchema(archiveServiceMethods.ByName("Spans")),
 		connect.WithHandlerOptions(opts...),
 	)
+	archiveServiceKeysHandler := connect.NewUnaryHandler(
+		ArchiveServiceKeysProcedure,
+		svc.Keys,
+		connect.WithSchema(archiveServiceMethods.ByName("Keys")),
+		connect.WithHandlerOptions(opts...),
+	)
 	archiveServiceCountHandler := connect.NewUnaryHandler(
 		ArchiveServiceCountProcedure,
 		svc.Count,
@@ -387,6 +411,8 @@ func NewArchiveServiceHandler(svc ArchiveServiceHandler, opts ...connect.Handler
 			archiveServiceDropHandler.ServeHTTP(w, r)
 		case ArchiveServiceSpansProcedure:
 			archiveServiceSpansHandler.ServeHTTP(w, r)
+		case ArchiveServiceKeysProcedure:
+			archiveServiceKeysHandler.ServeHTTP(w, r)
 		case ArchiveServiceCountProcedure:
 			archiveServiceCountHandler.ServeHTTP(w, r)
 		case ArchiveServiceStatusProcedure:
@@ -428,6 +454,10 @@ func (UnimplementedArchiveServiceHandler) Drop(context.Context, *connect.Request
 
 func (UnimplementedArchiveServiceHandler) Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("evtlog.archive.v1.ArchiveService.Spans is not implemented"))
+}
+
+func (UnimplementedArchiveServiceHandler) Keys(context.Context, *connect.Request[KeysRequest]) (*connect.Response[KeysResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("evtlog.archive.v1.ArchiveService.Keys is not implemented"))
 }
 
 func (UnimplementedArchiveServiceHandler) Count(context.Context, *connect.Request[CountRequest]) (*connect.Response[CountResponse], error) {

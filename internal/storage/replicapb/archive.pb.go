@@ -1851,6 +1851,121 @@ func (x *Fault) GetReason() string {
 	return ""
 }
 
+type KeysRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Stream string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The keys that begin with prefix and are greater than after are wanted.
+	Prefix []byte `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	After  []byte `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	// The most keys to return, 1 to 4096. A shorter page is the last page.
+	Limit         uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeysRequest) Reset() {
+	*x = KeysRequest{}
+	mi := &file_archive_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeysRequest) ProtoMessage() {}
+
+func (x *KeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_archive_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeysRequest.ProtoReflect.Descriptor instead.
+func (*KeysRequest) Descriptor() ([]byte, []int) {
+	return file_archive_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *KeysRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *KeysRequest) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *KeysRequest) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *KeysRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type KeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In byte order.
+	Keys          [][]byte `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeysResponse) Reset() {
+	*x = KeysResponse{}
+	mi := &file_archive_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeysResponse) ProtoMessage() {}
+
+func (x *KeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_archive_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeysResponse.ProtoReflect.Descriptor instead.
+func (*KeysResponse) Descriptor() ([]byte, []int) {
+	return file_archive_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *KeysResponse) GetKeys() [][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 // The number of records with after < id <= to.
 type CountResponse_Count struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1863,7 +1978,7 @@ type CountResponse_Count struct {
 
 func (x *CountResponse_Count) Reset() {
 	*x = CountResponse_Count{}
-	mi := &file_archive_proto_msgTypes[29]
+	mi := &file_archive_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1990,7 @@ func (x *CountResponse_Count) String() string {
 func (*CountResponse_Count) ProtoMessage() {}
 
 func (x *CountResponse_Count) ProtoReflect() protoreflect.Message {
-	mi := &file_archive_proto_msgTypes[29]
+	mi := &file_archive_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2053,13 +2168,21 @@ const file_archive_proto_rawDesc = "" +
 	"\fKIND_REMOVED\x10\f\x12\x0e\n" +
 	"\n" +
 	"KIND_FLOOR\x10\r\x12\f\n" +
-	"\bKIND_GAP\x10\x0e2\xba\a\n" +
+	"\bKIND_GAP\x10\x0e\"i\n" +
+	"\vKeysRequest\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\fR\x05after\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\"\"\n" +
+	"\fKeysResponse\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\fR\x04keys2\x83\b\n" +
 	"\x0eArchiveService\x12M\n" +
 	"\x06Append\x12 .evtlog.archive.v1.AppendRequest\x1a!.evtlog.archive.v1.AppendResponse\x12V\n" +
 	"\tWatermark\x12#.evtlog.archive.v1.WatermarkRequest\x1a$.evtlog.archive.v1.WatermarkResponse\x12I\n" +
 	"\x04Read\x12\x1e.evtlog.archive.v1.ReadRequest\x1a\x1f.evtlog.archive.v1.ReadResponse0\x01\x12G\n" +
 	"\x04Drop\x12\x1e.evtlog.archive.v1.DropRequest\x1a\x1f.evtlog.archive.v1.DropResponse\x12J\n" +
-	"\x05Spans\x12\x1f.evtlog.archive.v1.SpansRequest\x1a .evtlog.archive.v1.SpansResponse\x12J\n" +
+	"\x05Spans\x12\x1f.evtlog.archive.v1.SpansRequest\x1a .evtlog.archive.v1.SpansResponse\x12G\n" +
+	"\x04Keys\x12\x1e.evtlog.archive.v1.KeysRequest\x1a\x1f.evtlog.archive.v1.KeysResponse\x12J\n" +
 	"\x05Count\x12\x1f.evtlog.archive.v1.CountRequest\x1a .evtlog.archive.v1.CountResponse\x12M\n" +
 	"\x06Status\x12 .evtlog.archive.v1.StatusRequest\x1a!.evtlog.archive.v1.StatusResponse\x12M\n" +
 	"\x06Verify\x12 .evtlog.archive.v1.VerifyRequest\x1a!.evtlog.archive.v1.VerifyResponse\x12M\n" +
@@ -2081,7 +2204,7 @@ func file_archive_proto_rawDescGZIP() []byte {
 }
 
 var file_archive_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_archive_proto_goTypes = []any{
 	(Fault_Kind)(0),             // 0: evtlog.archive.v1.Fault.Kind
 	(*AppendRequest)(nil),       // 1: evtlog.archive.v1.AppendRequest
@@ -2113,10 +2236,12 @@ var file_archive_proto_goTypes = []any{
 	(*EntryRequest)(nil),        // 27: evtlog.archive.v1.EntryRequest
 	(*EntryResponse)(nil),       // 28: evtlog.archive.v1.EntryResponse
 	(*Fault)(nil),               // 29: evtlog.archive.v1.Fault
-	(*CountResponse_Count)(nil), // 30: evtlog.archive.v1.CountResponse.Count
+	(*KeysRequest)(nil),         // 30: evtlog.archive.v1.KeysRequest
+	(*KeysResponse)(nil),        // 31: evtlog.archive.v1.KeysResponse
+	(*CountResponse_Count)(nil), // 32: evtlog.archive.v1.CountResponse.Count
 }
 var file_archive_proto_depIdxs = []int32{
-	30, // 0: evtlog.archive.v1.CountResponse.counts:type_name -> evtlog.archive.v1.CountResponse.Count
+	32, // 0: evtlog.archive.v1.CountResponse.counts:type_name -> evtlog.archive.v1.CountResponse.Count
 	11, // 1: evtlog.archive.v1.SpansRequest.range:type_name -> evtlog.archive.v1.ReadRequest
 	15, // 2: evtlog.archive.v1.StatusResponse.chains:type_name -> evtlog.archive.v1.ChainPoint
 	16, // 3: evtlog.archive.v1.StatusResponse.servers:type_name -> evtlog.archive.v1.Server
@@ -2128,27 +2253,29 @@ var file_archive_proto_depIdxs = []int32{
 	11, // 9: evtlog.archive.v1.ArchiveService.Read:input_type -> evtlog.archive.v1.ReadRequest
 	7,  // 10: evtlog.archive.v1.ArchiveService.Drop:input_type -> evtlog.archive.v1.DropRequest
 	9,  // 11: evtlog.archive.v1.ArchiveService.Spans:input_type -> evtlog.archive.v1.SpansRequest
-	5,  // 12: evtlog.archive.v1.ArchiveService.Count:input_type -> evtlog.archive.v1.CountRequest
-	13, // 13: evtlog.archive.v1.ArchiveService.Status:input_type -> evtlog.archive.v1.StatusRequest
-	19, // 14: evtlog.archive.v1.ArchiveService.Verify:input_type -> evtlog.archive.v1.VerifyRequest
-	21, // 15: evtlog.archive.v1.ArchiveService.Remove:input_type -> evtlog.archive.v1.RemoveRequest
-	23, // 16: evtlog.archive.v1.ArchiveService.Transfer:input_type -> evtlog.archive.v1.TransferRequest
-	25, // 17: evtlog.archive.v1.ArchiveService.Join:input_type -> evtlog.archive.v1.JoinRequest
-	27, // 18: evtlog.archive.v1.ArchiveService.Entry:input_type -> evtlog.archive.v1.EntryRequest
-	2,  // 19: evtlog.archive.v1.ArchiveService.Append:output_type -> evtlog.archive.v1.AppendResponse
-	4,  // 20: evtlog.archive.v1.ArchiveService.Watermark:output_type -> evtlog.archive.v1.WatermarkResponse
-	12, // 21: evtlog.archive.v1.ArchiveService.Read:output_type -> evtlog.archive.v1.ReadResponse
-	8,  // 22: evtlog.archive.v1.ArchiveService.Drop:output_type -> evtlog.archive.v1.DropResponse
-	10, // 23: evtlog.archive.v1.ArchiveService.Spans:output_type -> evtlog.archive.v1.SpansResponse
-	6,  // 24: evtlog.archive.v1.ArchiveService.Count:output_type -> evtlog.archive.v1.CountResponse
-	14, // 25: evtlog.archive.v1.ArchiveService.Status:output_type -> evtlog.archive.v1.StatusResponse
-	20, // 26: evtlog.archive.v1.ArchiveService.Verify:output_type -> evtlog.archive.v1.VerifyResponse
-	22, // 27: evtlog.archive.v1.ArchiveService.Remove:output_type -> evtlog.archive.v1.RemoveResponse
-	24, // 28: evtlog.archive.v1.ArchiveService.Transfer:output_type -> evtlog.archive.v1.TransferResponse
-	26, // 29: evtlog.archive.v1.ArchiveService.Join:output_type -> evtlog.archive.v1.JoinResponse
-	28, // 30: evtlog.archive.v1.ArchiveService.Entry:output_type -> evtlog.archive.v1.EntryResponse
-	19, // [19:31] is the sub-list for method output_type
-	7,  // [7:19] is the sub-list for method input_type
+	30, // 12: evtlog.archive.v1.ArchiveService.Keys:input_type -> evtlog.archive.v1.KeysRequest
+	5,  // 13: evtlog.archive.v1.ArchiveService.Count:input_type -> evtlog.archive.v1.CountRequest
+	13, // 14: evtlog.archive.v1.ArchiveService.Status:input_type -> evtlog.archive.v1.StatusRequest
+	19, // 15: evtlog.archive.v1.ArchiveService.Verify:input_type -> evtlog.archive.v1.VerifyRequest
+	21, // 16: evtlog.archive.v1.ArchiveService.Remove:input_type -> evtlog.archive.v1.RemoveRequest
+	23, // 17: evtlog.archive.v1.ArchiveService.Transfer:input_type -> evtlog.archive.v1.TransferRequest
+	25, // 18: evtlog.archive.v1.ArchiveService.Join:input_type -> evtlog.archive.v1.JoinRequest
+	27, // 19: evtlog.archive.v1.ArchiveService.Entry:input_type -> evtlog.archive.v1.EntryRequest
+	2,  // 20: evtlog.archive.v1.ArchiveService.Append:output_type -> evtlog.archive.v1.AppendResponse
+	4,  // 21: evtlog.archive.v1.ArchiveService.Watermark:output_type -> evtlog.archive.v1.WatermarkResponse
+	12, // 22: evtlog.archive.v1.ArchiveService.Read:output_type -> evtlog.archive.v1.ReadResponse
+	8,  // 23: evtlog.archive.v1.ArchiveService.Drop:output_type -> evtlog.archive.v1.DropResponse
+	10, // 24: evtlog.archive.v1.ArchiveService.Spans:output_type -> evtlog.archive.v1.SpansResponse
+	31, // 25: evtlog.archive.v1.ArchiveService.Keys:output_type -> evtlog.archive.v1.KeysResponse
+	6,  // 26: evtlog.archive.v1.ArchiveService.Count:output_type -> evtlog.archive.v1.CountResponse
+	14, // 27: evtlog.archive.v1.ArchiveService.Status:output_type -> evtlog.archive.v1.StatusResponse
+	20, // 28: evtlog.archive.v1.ArchiveService.Verify:output_type -> evtlog.archive.v1.VerifyResponse
+	22, // 29: evtlog.archive.v1.ArchiveService.Remove:output_type -> evtlog.archive.v1.RemoveResponse
+	24, // 30: evtlog.archive.v1.ArchiveService.Transfer:output_type -> evtlog.archive.v1.TransferResponse
+	26, // 31: evtlog.archive.v1.ArchiveService.Join:output_type -> evtlog.archive.v1.JoinResponse
+	28, // 32: evtlog.archive.v1.ArchiveService.Entry:output_type -> evtlog.archive.v1.EntryResponse
+	20, // [20:33] is the sub-list for method output_type
+	7,  // [7:20] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -2165,7 +2292,7 @@ func file_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_archive_proto_rawDesc), len(file_archive_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   30,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

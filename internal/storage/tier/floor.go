@@ -159,11 +159,11 @@ func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, 
 	}
 }
 
-// CheckLimit validates the limit argument of [archive.Archive.Spans]. The error wraps
-// archive.ErrRejected.
+// CheckLimit validates the limit argument of [archive.Archive.Spans] and [archive.Archive.Keys]. The
+// error wraps archive.ErrRejected.
 func CheckLimit(limit int) error {
 	if limit < 1 || limit > archive.MaxSpans {
-		return fmt.Errorf("%w: span limit %d must be between 1 and %d", archive.ErrRejected, limit, archive.MaxSpans)
+		return fmt.Errorf("%w: limit %d must be between 1 and %d", archive.ErrRejected, limit, archive.MaxSpans)
 	}
 	return nil
 }
@@ -183,6 +183,30 @@ func AllSpans(ctx context.Context, a archive.Archive, stream evtlog.StreamName, 
 		r, done = r.Rest(last.First.Prev(), last.Last)
 	}
 	return all, nil
+}
+
+// AllKeys yields the results of [archive.Archive.Keys], page after page. The pages grow, because many
+// callers need only the first keys.
+func AllKeys(ctx context.Context, a archive.Archive, stream evtlog.StreamName, prefix, after string) iter.Seq2[string, error] {
+	const firstPage = 128
+	return func(yield func(string, error) bool) {
+		for after, limit := after, firstPage; ; limit = min(4*limit, archive.MaxKeys) {
+			keys, err := a.Keys(ctx, stream, prefix, after, limit)
+			if err != nil {
+				yield("", err)
+				return
+			}
+			for _, key := range keys {
+				if !yield(key, nil) {
+					return
+				}
+			}
+			if len(keys) < limit {
+				return
+			}
+			after = keys[limit-1]
+		}
+	}
 }
 
 // Union sorts spans in place, and joins those that overlap.

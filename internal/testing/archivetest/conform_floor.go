@@ -184,6 +184,7 @@ func (c *conform) restore() {
 	c.wantEnd(archive.Range{After: ID(2), Key: "unknown"}, nil, "")
 	c.wantEnd(archive.Range{Key: "unknown"}, nil, "")
 	c.wantSpans(archive.Range{Key: "9000"}, 3, keys[0].Span, keys[1].Span)
+	c.wantKeys("", "997", 9, "998", "999", "new")
 	if err := c.a.Drop(c.ctx, c.stream, archive.Floor{}, archive.KeySpan{Span: keys[0].Span}); !errors.Is(err, archive.ErrRejected) {
 		c.Fatalf("Drop of a span without a key: %v", err)
 	}

@@ -65,6 +65,10 @@ func checks() []check {
 		{"counts", (*conform).counts},
 		{"read by key", (*conform).byKey},
 		{"spans of a key", (*conform).spans},
+		{"list of keys", (*conform).listKeys},
+		{"expired keys are not listed", (*conform).expiredKeys},
+		{"forgotten keys", (*conform).forgottenKeys},
+		{"keys with the same hash", (*conform).collidingKeys},
 	}
 }
 

@@ -8,8 +8,10 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"sort"
+	"strings"
 	"sync"
 
 	"github.com/evtlog/evtlog"
@@ -93,6 +95,8 @@ type memoryStream struct {
 	floor   archive.Floor
 	// keys are those that Drop was given.
 	keys []archive.KeySpan
+	// forgotten holds the IDs that Forget was given. The map is replaced instead of modified.
+	forgotten map[string]evtid.ID
 }
 
 // NewMemory returns an empty archive.
@@ -201,6 +205,49 @@ func (m *Memory) Spans(ctx context.Context, stream evtlog.StreamName, r archive.
 	return spansOf(parts[:min(limit, len(parts))]), err
 }
 
+// Keys implements archive.Archive.
+func (m *Memory) Keys(ctx context.Context, stream evtlog.StreamName, prefix, after string, limit int) ([]string, error) {
+	if err := tier.CheckLimit(limit); err != nil {
+		return nil, err
+	}
+	v, _ := m.state(stream)
+	found := map[string]bool{}
+	add := func(key string, id evtid.ID) {
+		if key > after && strings.HasPrefix(key, prefix) && v.removedThrough(key).Less(id) {
+			found[key] = true
+		}
+	}
+	for _, k := range v.keys {
+		add(k.Key, k.Last)
+	}
+	for _, r := range v.records {
+		for key := range wire.ErasableKeys(r) {
+			add(key, r.ID)
+		}
+	}
+	return slices.Sorted(maps.Keys(found))[:min(limit, len(found))], ctx.Err()
+}
+
+// Forget implements archive.Archive.
+func (m *Memory) Forget(ctx context.Context, stream evtlog.StreamName, through map[string]evtid.ID) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := m.streams[stream]
+	forgotten := map[string]evtid.ID{}
+	maps.Copy(forgotten, v.forgotten)
+	for key, id := range through {
+		forgotten[key] = evtid.Later(forgotten[key], evtid.Earlier(id, v.watermark()))
+	}
+	v.forgotten = forgotten
+	m.store(stream, v)
+	return ctx.Err()
+}
+
+// removedThrough returns the ID up to which a key's records are not indexed.
+func (v memoryStream) removedThrough(key string) evtid.ID {
+	return evtid.Later(v.floor.Deleted, v.forgotten[key])
+}
+
 func spansOf(parts []archive.Range) (spans []archive.Span) {
 	for _, part := range parts {
 		spans = append(spans, archive.Span{First: part.After.Next(), Last: part.To})
@@ -224,7 +271,7 @@ func (v memoryStream) spans(key string) []archive.Span {
 			spans = append(spans, archive.Span{First: r.ID, Last: r.ID})
 		}
 	}
-	return spansOf(tier.Narrow(archive.Range{After: v.floor.Deleted, To: evtid.Max}, tier.Union(spans)))
+	return spansOf(tier.Narrow(archive.Range{After: v.removedThrough(key), To: evtid.Max}, tier.Union(spans)))
 }
 
 // isDuplicate reports whether exactly this append has been applied before.
