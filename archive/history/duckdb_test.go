@@ -3,6 +3,7 @@ package history
 import (
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -22,6 +23,7 @@ func TestLongDuckDBReadsEveryEvent(t *testing.T) {
 		`"\u0000\uffff\/"`, "\"\x7f\uffff\U0010ffff\"", "1e999", "-0.0E-999", strings.Repeat("9", 400), "{\"a\":1,\r\n\t\"a\":2}",
 		strings.Repeat("[", 9000) + strings.Repeat("]", 9000),
 	}
+	odd = slices.Repeat(odd, 30) // enough for several pages in each column
 	for i, value := range odd {
 		w.want = append(w.want, evtlog.Record{ID: id(i + 1), Fields: []evtlog.Field{evtlog.F("key", "k3"), evtlog.F("type", "paid"), evtlog.F("data", ` {"total":1,"odd":`+value+"}\n")}})
 	}

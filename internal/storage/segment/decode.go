@@ -255,7 +255,7 @@ func (f *File) Verify(q Query) error {
 }
 
 // Read returns the selected records in ascending order, with at most one request. The records of a
-// row group share their memory.
+// band share their memory.
 func (f *File) Read(q Query) (records []evtlog.Record, err error) {
 	if err := f.Verify(q); err != nil {
 		return nil, err
@@ -263,20 +263,13 @@ func (f *File) Read(q Query) (records []evtlog.Record, err error) {
 	if q.Keys == nil {
 		records = make([]evtlog.Record, 0, f.recordsOfStripesIn(q))
 	}
-	var buffers columns
-	pages := pageReader{memory: maxBytes}
+	bands := bandReader{query: q, pages: pageReader{memory: maxBytes}}
 	for _, i := range f.groupsOf(q) {
-		for column, chunk := range f.groups[i].columns {
-			if column == columnTime {
-				continue
-			}
-			buffers[column], err = f.appendColumn(buffers[column][:0], &pages, chunk)
-			if err != nil {
-				return nil, err
-			}
+		group, err := f.chunksOf(i)
+		if err != nil {
+			return nil, err
 		}
-		unread := buffers
-		records, err = unread.appendRecords(records, q)
+		records, err = bands.appendGroup(records, group)
 		if err != nil {
 			return nil, f.damaged(err.Error())
 		}
@@ -361,9 +354,13 @@ func (f *File) IDs(stripe int) ([]evtid.ID, error) {
 	ids := make([]evtid.ID, 0, f.Stripes[stripe].Records)
 	pages := pageReader{memory: maxBytes}
 	for _, i := range f.groupsOf(q) {
-		texts, err := f.appendColumn(nil, &pages, f.groups[i].columns[columnID])
+		group, err := f.chunksOf(i)
 		if err != nil {
 			return nil, err
+		}
+		texts, err := pages.appendValues(nil, group[columnID])
+		if err != nil {
+			return nil, f.damaged(err.Error())
 		}
 		for _, text := range texts {
 			id, err := parseID(text)
@@ -377,15 +374,13 @@ func (f *File) IDs(stripe int) ([]evtid.ID, error) {
 	return ids, nil
 }
 
-// appendColumn appends the values of one column of a verified row group.
-func (f *File) appendColumn(values []string, pages *pageReader, column extent) ([]string, error) {
-	chunk, err := f.window.fetch(column.from, column.to)
-	if err != nil {
-		return nil, err
+// chunksOf returns the pages of a row group that has just been verified.
+func (f *File) chunksOf(group int) (c chunks, err error) {
+	for column, chunk := range f.groups[group].columns {
+		c[column], err = f.window.fetch(chunk.from, chunk.to)
+		if err != nil {
+			return c, err
+		}
 	}
-	values, err = pages.appendValues(values, chunk)
-	if err != nil {
-		return nil, f.damaged(err.Error())
-	}
-	return values, nil
+	return c, nil
 }

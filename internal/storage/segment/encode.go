@@ -24,6 +24,12 @@ const (
 	// groupBytes is the target [Size] of a Parquet row group, the smallest unit that a reader
 	// fetches.
 	groupBytes = 1 << 20
+	// A band, the smallest unit that a reader decodes, ends when it has both bandRows rows and a [Size]
+	// of bandBytes. Smaller bands compress much worse, and make a read by key only slightly faster.
+	bandRows, bandBytes = 128, 128 << 10
+	// pageBufferBytes is the size at which the Parquet writer ends the page of a single column, which
+	// must not happen inside a band. Only a record that also ends its row group can reach this size.
+	pageBufferBytes = 2 * groupBytes
 	// StripeBytes is the target [Size] of a [Stripe].
 	StripeBytes = 6 * groupBytes
 	// recordBytes is the [Size] of a record without fields.
@@ -108,7 +114,7 @@ func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
 	}
 	var out bytes.Buffer
 	w := parquet.NewGenericWriter[any](&out, parquet.SchemaOf(parquetSchema{}), parquet.KeyValueMetadata(footerKey, string(footer)),
-		parquet.Compression(zstdCodec), parquet.PageBufferSize(2*groupBytes), parquet.DataPageStatistics(false),
+		parquet.Compression(zstdCodec), parquet.PageBufferSize(pageBufferBytes), parquet.DataPageStatistics(false),
 		parquet.SkipPageBounds("data"), parquet.SkipPageBounds("fields", "key_value", "key"), parquet.SkipPageBounds("fields", "key_value", "value"),
 		parquet.SkipPageBounds("raw", "list", "element"), parquet.SkipPageBounds("layout"))
 	if err := writeGroups(w, splitRowGroups(f.Stripes, records)); err != nil {
@@ -176,12 +182,21 @@ func writeGroups(w *parquet.GenericWriter[any], groups [][]evtlog.Record) error 
 	return nil
 }
 
-// encodeGroup compresses records into the memory of a row group.
+// encodeGroup compresses records into the memory of a row group, one band at a time.
 func encodeGroup(group *parquet.ConcurrentRowGroupWriter, records []evtlog.Record) error {
 	var row rowBuilder
+	rows, size := 0, 0
 	for _, r := range records {
 		if _, err := group.WriteRows([]parquet.Row{row.build(r)}); err != nil {
 			return err
+		}
+		rows++
+		size += Size(r)
+		if rows >= bandRows && size >= bandBytes {
+			if err := group.Flush(); err != nil { // ends the page of every column
+				return err
+			}
+			rows, size = 0, 0
 		}
 	}
 	return group.Flush()

@@ -89,6 +89,33 @@ var decompressor = sync.OnceValue(func() *zstd.Decoder {
 	return d
 })
 
+// A page is a data page whose header has been decoded.
+type page struct {
+	// values excludes nulls, and size is the number of bytes after decompression.
+	rows, values, size int64
+	encoding           format.Encoding
+	compressed         []byte
+}
+
+// cutPage returns the first page of a column chunk, and the rest. It skips the repetition and
+// definition levels, because the layout column already tells which values belong to each row.
+func cutPage(chunk []byte) (first page, rest []byte, err error) {
+	var h format.PageHeader
+	rest, err = decodeThrift(chunk, &h)
+	if err != nil {
+		return page{}, nil, err
+	}
+	v2 := h.DataPageHeaderV2.V
+	levels, end := int64(v2.RepetitionLevelsByteLength)+int64(v2.DefinitionLevelsByteLength), int64(h.CompressedPageSize)
+	if h.Type != format.DataPageV2 || levels < 0 || levels > end || end > int64(len(rest)) {
+		return page{}, nil, errPage
+	}
+	return page{
+		rows: int64(v2.NumRows), values: int64(v2.NumValues) - int64(v2.NumNulls), size: int64(h.UncompressedPageSize) - levels,
+		encoding: v2.Encoding, compressed: rest[levels:end],
+	}, rest[end:], nil
+}
+
 // pageReader decodes the pages of text columns.
 type pageReader struct {
 	memory budget
@@ -100,37 +127,32 @@ type pageReader struct {
 // share one allocation.
 func (p *pageReader) appendValues(values []string, chunk []byte) ([]string, error) {
 	for len(chunk) > 0 {
-		var h format.PageHeader
-		rest, err := decodeThrift(chunk, &h)
+		first, rest, err := cutPage(chunk)
 		if err != nil {
 			return nil, err
 		}
-		if h.Type != format.DataPageV2 || h.CompressedPageSize < 0 || int(h.CompressedPageSize) > len(rest) {
-			return nil, errPage
-		}
-		values, err = p.appendPage(values, &h, rest[:h.CompressedPageSize])
+		values, err = p.appendPage(values, first)
 		if err != nil {
 			return nil, err
 		}
-		chunk = rest[h.CompressedPageSize:]
+		chunk = rest
 	}
 	return values, nil
 }
 
-func (p *pageReader) appendPage(values []string, h *format.PageHeader, page []byte) ([]string, error) {
-	v2 := h.DataPageHeaderV2.V
-	count := int64(v2.NumValues) - int64(v2.NumNulls)
+func (p *pageReader) appendPage(values []string, from page) ([]string, error) {
+	count := from.values
 	if count == 0 {
 		return values, nil
 	}
 	if err := p.memory.take(count * valueBytes); err != nil {
 		return nil, err
 	}
-	data, err := p.decompress(h, page)
+	data, err := p.decompress(from)
 	if err != nil {
 		return nil, err
 	}
-	switch v2.Encoding {
+	switch from.encoding {
 	case format.DeltaLengthByteArray:
 		return appendStrings(values, data, int(count))
 	case format.DeltaByteArray:
@@ -139,22 +161,15 @@ func (p *pageReader) appendPage(values []string, h *format.PageHeader, page []by
 	return nil, errPage
 }
 
-// decompress returns the encoded values of a page. It skips the repetition and definition levels,
-// because the layout column already tells which values belong to each row.
-func (p *pageReader) decompress(h *format.PageHeader, page []byte) ([]byte, error) {
-	v2 := h.DataPageHeaderV2.V
-	levels := int64(v2.RepetitionLevelsByteLength) + int64(v2.DefinitionLevelsByteLength)
-	if levels < 0 || levels > int64(len(page)) {
-		return nil, errPage
-	}
-	size := int64(h.UncompressedPageSize) - levels
-	if err := p.memory.take(size); err != nil {
+// decompress returns the encoded values of a page.
+func (p *pageReader) decompress(from page) ([]byte, error) {
+	if err := p.memory.take(from.size); err != nil {
 		return nil, err
 	}
-	if int64(cap(p.buffer)) < size {
-		p.buffer = make([]byte, size)
-	}
-	return decompressor().DecodeAll(page[levels:], p.buffer[:0:size])
+	const spare = 16 // lets zstd use its faster routines, which copy 16 bytes at a time
+	room := int(from.size) + spare
+	p.buffer = slices.Grow(p.buffer[:0], room)
+	return decompressor().DecodeAll(from.compressed, p.buffer[:0:room])
 }
 
 // appendStrings decodes DELTA_LENGTH_BYTE_ARRAY, which stores all lengths followed by the

@@ -11,7 +11,6 @@
 package segment
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -214,7 +213,7 @@ func (c *columns) matchLayouts() bool {
 // appendRecords consumes the columns, and appends the reassembled records that match q.
 func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Record, error) {
 	if !c.matchLayouts() {
-		return nil, errors.New("the columns are inconsistent")
+		return nil, errColumns
 	}
 	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnType])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
 	for _, layout := range c[columnLayout] {
