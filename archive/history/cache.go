@@ -94,8 +94,10 @@ func (c *cache[K, V]) add(e *item[K, V]) {
 	defer c.mu.Unlock()
 	c.bytes += e.bytes
 	if c.bytes > c.limit {
-		for _, old := range evictionOrder(slices.Collect(maps.Values(c.items)), e.lastUsedAt) {
-			if c.bytes <= c.limit {
+		// Sorting thousands of small items costs more than loading one, so evict many at a time.
+		atLeast := len(c.items) / 16
+		for evicted, old := range evictionOrder(slices.Collect(maps.Values(c.items)), e.lastUsedAt) {
+			if c.bytes <= c.limit && evicted >= atLeast {
 				break
 			}
 			delete(c.items, old.key)
