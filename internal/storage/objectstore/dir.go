@@ -10,6 +10,7 @@ import (
 	"path"
 	"path/filepath"
 	"runtime"
+	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ type dirStore struct {
 	// reading is read-locked while an object's file is open. Windows cannot replace or remove an open
 	// file, so overlapping reads could otherwise exclude a writer indefinitely.
 	reading sync.RWMutex
+	folders folderCache
 }
 
 // etagBytes is the number of trailing bytes that are hashed to compute a file's ETag. The tail is
@@ -80,24 +82,42 @@ func (d *dirStore) ignoreMissing(err error) error {
 }
 
 func (d *dirStore) List(ctx context.Context, folder, after string, limit int) (list []archive.Object, err error) {
-	err = fs.WalkDir(os.DirFS(d.root), path.Clean(folder), func(name string, e fs.DirEntry, err error) error {
-		switch {
-		case len(list) == limit:
-			return fs.SkipAll
-		case name == "lost+found":
-			return fs.SkipDir
-		case err != nil:
-			return d.ignoreMissing(err)
-		case e.IsDir() || name <= after || strings.HasPrefix(e.Name(), "."):
-			return nil
-		}
-		o, err := d.stat(name)
-		if o.ETag != "" {
-			list = append(list, o)
-		}
-		return errors.Join(err, ctx.Err())
+	if folder == "lost+found/" {
+		return nil, nil
+	}
+	names, err := d.folders.names(d.path(folder))
+	if err != nil {
+		return nil, d.ignoreMissing(err)
+	}
+	first := sort.Search(len(names), func(i int) bool {
+		name := folder + names[i]
+		return name > after || isFolder(name) && strings.HasPrefix(after, name)
 	})
-	return list, err
+	for _, name := range names[first:] {
+		if len(list) == limit {
+			break
+		}
+		found, err := d.listEntry(ctx, folder+name, after, limit-len(list))
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		list = append(list, found...)
+	}
+	return list, nil
+}
+
+func isFolder(name string) bool { return strings.HasSuffix(name, "/") }
+
+// listEntry lists a subfolder or a single file, which may have been removed in the meantime.
+func (d *dirStore) listEntry(ctx context.Context, name, after string, limit int) ([]archive.Object, error) {
+	if isFolder(name) {
+		return d.List(ctx, name, after, limit)
+	}
+	o, err := d.stat(name)
+	if o.ETag == "" {
+		return nil, err
+	}
+	return []archive.Object{o}, err
 }
 
 func (d *dirStore) Get(_ context.Context, o archive.Object, offset, n int64) ([]byte, error) {
@@ -163,7 +183,9 @@ func (d *dirStore) change(ctx context.Context, name string, f func() error) erro
 		return err
 	}
 	defer lock.Close()
-	if err := f(); err != nil {
+	err := f()
+	d.folders.forget(d.path(name))
+	if err != nil {
 		return err
 	}
 	d.keepBallast()
