@@ -50,6 +50,15 @@ func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evti
 	return list, nil
 }
 
+// listingSize returns the most objects to list in the hope of saving further listings. S3 returns
+// 1,000 objects for one request. In a directory a listing is cheap, but each listed file must be opened.
+func (a *Archive) listingSize() int {
+	if objectstore.IsURL(a.cfg.Bucket) {
+		return 1000
+	}
+	return 1
+}
+
 func (a *Archive) listAll(ctx context.Context, stream evtlog.StreamName) ([]listedSegment, error) {
 	return a.list(ctx, stream, evtid.Max, math.MaxInt)
 }
@@ -176,17 +185,24 @@ func (a *Archive) put(ctx context.Context, s openSegment, records []evtlog.Recor
 	return nil
 }
 
-// Streams returns the sorted names of all streams in the bucket. It lists every object, which can
-// be slow in a large bucket.
+// Streams returns the sorted names of all streams in the bucket. It costs up to one listing per stream.
 func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err error) {
-	objects, err := a.store.List(ctx, "", "", math.MaxInt)
-	for _, o := range objects {
-		if stream, _, ok := segment.ParseName(o.Name); ok {
-			streams = append(streams, stream)
+	for after, more := "", true; more; {
+		objects, err := a.store.List(ctx, "", after, a.listingSize())
+		if err != nil {
+			return nil, a.wrap(err)
 		}
+		for _, o := range objects {
+			after = o.Name
+			if stream, _, ok := segment.ParseName(o.Name); ok {
+				streams = append(streams, stream)
+				after = segment.Name(stream, evtid.ID{}) // skips the stream's other segments
+			}
+		}
+		more = len(objects) == a.listingSize()
 	}
 	slices.Sort(streams)
-	return slices.Compact(streams), a.wrap(err)
+	return slices.Compact(streams), nil
 }
 
 // Uploaded returns the ID up to which, inclusively, a stream has been uploaded to the bucket, or

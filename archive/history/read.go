@@ -189,9 +189,6 @@ func (r *reader) planScans(ctx context.Context, wanted []archive.Range) ([]segme
 
 func (r *reader) depth() int { return r.progress.depth(r.rest.Key != "") }
 
-// maxListing is the number of objects that S3 lists in one reply.
-const maxListing = 1000
-
 // A segmentScan pairs a segment with the IDs that a read expects to find there, judging by the
 // listing. Only the segment's footer can confirm that it covers them.
 type segmentScan struct {
@@ -240,7 +237,7 @@ func (a *Archive) planFirstScan(ctx context.Context, stream evtlog.StreamName, w
 // listed newest first, so each listing starts at the newest ID that has not been assigned to a
 // segment yet.
 func (a *Archive) planAllScans(ctx context.Context, stream evtlog.StreamName, wanted []archive.Range) (scans []segmentScan, err error) {
-	limit := min(16*len(wanted), maxListing)
+	limit := min(16*len(wanted), a.listingSize())
 	rest := slices.Clone(wanted)
 	slices.SortFunc(rest, func(a, b archive.Range) int { return b.To.Compare(a.To) })
 	for len(rest) > 0 {

@@ -24,14 +24,16 @@ import (
 // meter counts the requests to a store.
 type meter struct {
 	archive.ObjectStore
-	lists, gets, bytes atomic.Int64
+	lists, listed, gets, bytes atomic.Int64
 	// before is called before each Get, unless it is nil.
 	before func(ctx context.Context, o archive.Object)
 }
 
 func (m *meter) List(ctx context.Context, folder, after string, limit int) ([]archive.Object, error) {
 	m.lists.Add(1)
-	return m.ObjectStore.List(ctx, folder, after, limit)
+	list, err := m.ObjectStore.List(ctx, folder, after, limit)
+	m.listed.Add(int64(len(list)))
+	return list, err
 }
 
 func (m *meter) Get(ctx context.Context, o archive.Object, offset, n int64) ([]byte, error) {
@@ -271,6 +273,31 @@ func TestSeveralListingsFindTheSegmentsOfAKey(t *testing.T) {
 		if len(scans) != 47 || scans[1].prev != id(3) || scans[2].prev != id(30) || scans[46].ids().To != id(75) {
 			t.Errorf("reverse %t: %d scans: %+v", reverse, len(scans), scans)
 		}
+	}
+}
+
+func TestDirectoryOpensOnlyTheFilesThatAreNeeded(t *testing.T) {
+	w := newFixture(t)
+	w.Archive = must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))
+	w.segmentBytes = 1
+	for n := 1; n <= 30; n++ {
+		w.add(n, n)
+	}
+	check(w.moveToBucket(evtid.Max))
+	must(w.Append(w.ctx, stream+".dead", evtid.ID{}, w.want[:2]))
+	check(w.Upload(w.ctx, stream+".dead"))
+	m := &meter{ObjectStore: w.store}
+	w.store = m
+
+	streams := must(w.Streams(w.ctx))
+	if n := m.listed.Swap(0); n != 2 || !slices.Equal(streams, []evtlog.StreamName{stream, stream + ".dead"}) {
+		t.Errorf("finding the streams %v has listed %d files", streams, n)
+	}
+	r := archive.Range{Key: "k3"}
+	got, err := w.read(r)
+	w.compare(r, got, err)
+	if n := m.listed.Swap(0); n != 3 {
+		t.Errorf("reading three records has listed %d files", n)
 	}
 }
 
