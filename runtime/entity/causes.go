@@ -3,6 +3,7 @@ package entity
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -45,13 +46,16 @@ func causeOf(record evtlog.Record) (c cause, ok bool) {
 type causeCache struct {
 	// Recent contains the highest IDs, which suffice to tell a new delivery from an ordinary redelivery.
 	Recent idRange `json:"recent"`
+	// Lead is the most milliseconds by which a cause has been newer than its effect. It is zero unless
+	// the IDs of the source have run ahead, for example after a jump of the clock.
+	Lead int64 `json:"lead,omitzero"`
 	// scanned contains the result of the latest scan of the key's records: the causes whose IDs are near
 	// the ID that was looked up. A scan is needed for an ID that is too old for Recent, typically after a
 	// seek. scanned is not part of a snapshot.
 	scanned idRange `json:"-"`
 }
 
-// rememberCause adds the cause of the key's next record to the caches.
+// rememberCause adds the cause of the key's last record to the caches.
 func (v *version[S]) rememberCause(c cause) {
 	if _, wanted := v.lookups[c]; wanted {
 		v.lookups[c] = true
@@ -64,8 +68,19 @@ func (v *version[S]) rememberCause(c cause) {
 		cache = &causeCache{Recent: idRange{To: evtid.Max}}
 		v.causes[strings.Clone(c.source)] = cache // a substring would keep the whole record in memory
 	}
+	cache.Lead = max(cache.Lead, c.id.UnixMilli()-v.last.UnixMilli())
 	cache.Recent.add(c.id, evtid.Max, recentCauses)
 	cache.scanned.add(c.id, c.id, scannedCauses)
+}
+
+// scanBounds limits a scan for the cause id in a key whose newest record is last. The records after
+// recordsAfter contain the effects of all causes after causesAfter. The scan reaches back twice as far
+// as id requires, so that lookups of ever older causes need few scans.
+func (c *causeCache) scanBounds(id, last evtlog.ID) (causesAfter, recordsAfter evtlog.ID) {
+	from := id.UnixMilli() - max(0, last.UnixMilli()+c.Lead-id.UnixMilli())
+	causesAfter, _ = evtid.Before(time.UnixMilli(from)) // zero if that is before all IDs
+	recordsAfter, _ = evtid.Before(time.UnixMilli(from - c.Lead))
+	return causesAfter, recordsAfter
 }
 
 // idRange is the known part of a larger set of IDs. IDs contains, in ascending order, all members of the

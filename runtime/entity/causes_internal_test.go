@@ -87,3 +87,27 @@ func TestConflictDoesNotRepeatScans(t *testing.T) {
 		t.Errorf("got %d scans and the duplicates %t, %t; want 2, true, false", log.scans, calls[0].duplicate, calls[1].duplicate)
 	}
 }
+
+func TestScanForALateCauseDoesNotGrowWithTheKey(t *testing.T) {
+	t.Parallel()
+	const effects, late = 10_000, 2 * recentCauses
+	for _, lead := range []int{0, 3600} { // the seconds by which the source's clock is ahead
+		log := &keyLog{}
+		h := &history[int, int]{Entities: &Entities[int, int]{log: log}, version: emptyVersion[int]()}
+		causeAt := func(i int) cause { return cause{id: idAtSecond(i + lead), source: "shop/orders credit"} }
+		for i := range effects {
+			if i != effects-late {
+				log.store(h, idAtSecond(i), causeAt(i).field())
+			}
+		}
+		for i := effects - late; i >= 0; i -= 500 {
+			found, err := h.hasEffect(t.Context(), causeAt(i))
+			if want := i != effects-late; found != want || err != nil {
+				t.Fatalf("with a lead of %d s, cause %d is found: %t, %v; want %t", lead, i, found, err, want)
+			}
+			if !found && log.read > 2*late {
+				t.Errorf("with a lead of %d s, the scan has read %d records, want at most %d", lead, log.read, 2*late)
+			}
+		}
+	}
+}

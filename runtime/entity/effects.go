@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/handlercall"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/storage/tier"
@@ -184,11 +186,16 @@ func (h *history[S, E]) hasEffect(ctx context.Context, c cause) (bool, error) {
 	return cache.scanned.contains(c.id), nil
 }
 
-// scanCauses reads the key's records, and returns the causes that surround the given one. Only a
-// complete read proves that a cause is new, so a missing record discards the state with errStale.
+// scanCauses returns the causes that surround the given one. Its cost depends on the age of that cause,
+// and not on the age of the key. Only an unbroken read proves that a cause is new, so a missing record
+// discards the state with errStale.
 func (h *history[S, E]) scanCauses(ctx context.Context, around cause) (idRange, error) {
-	scanned := idRange{To: evtid.Max}
-	var count int64
+	causesAfter, recordsAfter := h.causes[around.source].scanBounds(around.id, h.last)
+	after, count, err := h.countedPosition(ctx, recordsAfter)
+	if err != nil {
+		return idRange{}, err
+	}
+	scanned := idRange{After: causesAfter, To: evtid.Max}
 	visit := func(record evtlog.Record) error {
 		count++
 		if c, ok := causeOf(record); ok && c.source == around.source {
@@ -196,7 +203,7 @@ func (h *history[S, E]) scanCauses(ctx context.Context, around cause) (idRange, 
 		}
 		return nil
 	}
-	err := h.read(ctx, evtlog.Window{After: h.first.Prev(), To: h.last}, visit)
+	err = h.read(ctx, evtlog.Window{After: after, To: h.last}, visit)
 	for gap := tier.AsGap(err); gap != nil && gap.To.Less(h.last); gap = tier.AsGap(err) {
 		err = h.read(ctx, evtlog.Window{After: gap.To, To: h.last}, visit)
 	}
@@ -208,6 +215,24 @@ func (h *history[S, E]) scanCauses(ctx context.Context, around cause) (idRange, 
 		return idRange{}, errStale
 	}
 	return scanned, nil
+}
+
+// countedPosition returns a position at or before id, and the number of the key's records up to that position.
+func (h *history[S, E]) countedPosition(ctx context.Context, id evtlog.ID) (position evtlog.ID, count int64, err error) {
+	start := h.first.Prev()
+	if id.Less(h.first) {
+		return start, 0, nil
+	}
+	for record, err := range h.log.Read(ctx, h.key, evtlog.Window{After: start, To: id, Reverse: true, Limit: 1}) {
+		if err != nil && tier.AsGap(err) == nil {
+			return evtlog.ID{}, 0, err
+		}
+		text, _ := record.Get(entitylog.SeqField)
+		if seq, err := strconv.ParseInt(text, 10, 64); err == nil {
+			return record.ID, seq, nil
+		}
+	}
+	return start, 0, nil
 }
 
 // checkNewEffect returns an error if an effect that the key's records do not contain must not be written.
