@@ -120,6 +120,7 @@ func (l *Log) Find(ctx context.Context, key string) (t Tombstone, locked bool, e
 		t.id, t.At, t.keyHash = r.ID, r.ID.Time(), keyHash
 		t.commands = append(t.commands, words(r, "commands")...)
 	}
+	slices.Sort(t.commands)
 	_, locked = slices.BinarySearch(l.locked, keyHash[:lockHashLen])
 	return t, locked || l.Settled.Less(t.id), nil
 }

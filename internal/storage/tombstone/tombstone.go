@@ -50,7 +50,7 @@ type Tombstone struct {
 	// id is the ID of the newest record of the tombstone.
 	id      evtid.ID
 	keyHash string
-	// commands contains the hashes of the erased request IDs and causes.
+	// commands contains the hashes of the erased request IDs and causes. [Log.Find] sorts them for lookups.
 	commands []string
 	// appends identifies the erased appends that may still be retried. [Log.Find] does not set it.
 	appends []string
@@ -66,13 +66,16 @@ func (t Tombstone) HasRequest(requestID string) bool { return t.has(requestField
 func (t Tombstone) HasCause(value string) bool { return t.has(causeField, value) }
 
 func (t Tombstone) has(field, value string) bool {
-	return len(t.commands) > 0 && slices.Contains(t.commands, hash(commandHashLen, t.keyHash, field, value))
+	if len(t.commands) == 0 {
+		return false
+	}
+	_, found := slices.BinarySearch(t.commands, hash(commandHashLen, t.keyHash, field, value))
+	return found
 }
 
 // AddCommand remembers the request ID or the cause of a record that an entity wrote.
 func (t *Tombstone) AddCommand(r evtlog.Record) {
-	if value, found := r.Get(requestField); found {
-		_, requestID, _ := strings.Cut(value, " ")
+	if requestID, found := r.Get(requestField); found {
 		t.commands = append(t.commands, hash(commandHashLen, t.keyHash, requestField, requestID))
 	}
 	if value, found := r.Get(causeField); found {
