@@ -169,6 +169,8 @@ func (c *runtimeCollector) collectEntities(s *samples) {
 		s.add(entitiesBlocked, float64(stats.Blocked), stream)
 		s.add(deadlinesPending, float64(stats.Deadlines), stream)
 		s.add(deadlinesOverdue, float64(stats.Overdue), stream)
+		s.add(keysEvaluating, boolToFloat(stats.Evaluating), stream)
+		s.add(keysEvaluated, float64(stats.Evaluated), stream)
 		s.add(entityCallsWaiting, float64(stats.Waiting), stream)
 		s.add(entityCalls, float64(stats.Accepted), stream, "accepted")
 		s.add(entityCalls, float64(stats.Overloaded), stream, "overloaded")

@@ -157,6 +157,8 @@ func TestRuntimeMetrics(t *testing.T) {
 		"evtlog_entities_blocked{cm/counters}":                    0,
 		"evtlog_entity_deadlines_pending{cm/counters}":            0,
 		"evtlog_entity_deadlines_overdue{cm/counters}":            0,
+		"evtlog_entity_evaluating{cm/counters}":                   0,
+		"evtlog_entity_evaluations_total{cm/counters}":            0,
 		"evtlog_entity_calls_total{accepted,cm/counters}":         1,
 		"evtlog_scrape_errors{}":                                  0,
 		"evtlog_components{failed}":                               0,

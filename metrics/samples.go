@@ -64,6 +64,8 @@ var (
 	entitiesBlocked    = runtimeMetrics.define(gauge, "entities_blocked", "Number of keys whose command has been running for more than five seconds.", "stream")
 	deadlinesPending   = runtimeMetrics.define(gauge, "entity_deadlines_pending", "Approximate number of pending deadlines. Use the maximum across processes.", "stream")
 	deadlinesOverdue   = runtimeMetrics.define(gauge, "entity_deadlines_overdue", "Number of deadlines that are at least five seconds late, or whose entity keeps failing.", "stream")
+	keysEvaluating     = runtimeMetrics.define(gauge, "entity_evaluating", "Whether this process is evaluating the deadlines of existing keys (1) or not (0), as it does after a deployment.", "stream")
+	keysEvaluated      = runtimeMetrics.define(counter, "entity_evaluations_total", "Number of keys whose deadline this process has evaluated.", "stream")
 	entityCallsWaiting = runtimeMetrics.define(gauge, "entity_calls_waiting", "Number of entity calls that are queued or running.", "stream")
 	entityCalls        = runtimeMetrics.define(counter, "entity_calls_total", "Number of entity calls. The result is accepted, or overloaded if the call was rejected with ErrOverloaded.", "stream", "result")
 

@@ -26,6 +26,10 @@ type EntityStats struct {
 	// least five seconds late, or whose entity keeps failing. Both cover the whole stream, and are
 	// zero while another process is firing its deadlines.
 	Deadlines, Overdue int
+	// Evaluating is true while this process looks for the deadlines of existing keys, as it does after a
+	// change of the entities' Version. Evaluated counts the keys that it has examined since it started.
+	Evaluating bool
+	Evaluated  int64
 }
 
 // Entities returns the counters of the stream's entities. ok is false until entity.Start has started them.
@@ -38,6 +42,7 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 	stats = EntityStats{Active: own.Active, Waiting: own.Waiting, Accepted: own.Accepted, Overloaded: own.Overloaded, Blocked: own.Blocked}
 	if scheduler := a.stream.scheduler.Load(); scheduler != nil {
 		stats.Deadlines, stats.Overdue = scheduler.Counts()
+		stats.Evaluating, stats.Evaluated = scheduler.Evaluation()
 	}
 	return stats, true
 }
@@ -68,11 +73,11 @@ func (e entityRuntime) Start(ctx context.Context, spec supervise.Spec, stats fun
 	return started[0], nil
 }
 
-func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, maxActive int) error {
+func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, version string, maxActive int) error {
 	s := e.stream
 	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
 		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
-		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, MaxActive: maxActive,
+		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, Version: version, MaxActive: maxActive,
 	})
 	if err != nil {
 		return err

@@ -36,7 +36,7 @@ var transferBugs = map[string]sourceBug{
 	// An entity fires a deadline up to a second early.
 	"early-deadline": {transfers.DeadlinesOnce, "runtime/entity/deadline.go", "!d.deadline.After(d.now)", "(TEXT || ON && d.deadline.Sub(d.now) < time.Second)"},
 	// The scheduler ignores a deadline that has already passed when its record is read.
-	"no-overdue": {transfers.DeadlinesFire, "internal/actors/deadlines/index.go", "x.set(timer{mark.At, r.ID})", "if !ON || mark.At > now.UnixMilli() { TEXT }"},
+	"no-overdue": {transfers.DeadlinesFire, "internal/actors/deadlines/index.go", "x.offer(timer{mark.At, r.ID})", "if !ON || mark.At > time.Now().UnixMilli() { TEXT }"},
 	// The scheduler forgets a deadline before its events are archived.
 	"no-deadline-wait": {transfers.DeadlinesFire, "runtime/entity/deadline.go", "es.waitArchived(ctx, r)", skipCall},
 	// A checkpoint omits the pending deadlines.

@@ -1,12 +1,14 @@
 package entity
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/actors/deadlines"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 )
 
 // An entity fires its own overdue deadlines at the start of each turn, and the append's precondition
@@ -19,14 +21,25 @@ type markedDeadline struct {
 	ID evtlog.ID `json:"id"`
 }
 
-// wake fires the key's overdue deadlines, and waits until the resulting state is archived. It returns
-// the next deadline in Unix milliseconds, or zero, and the ID of the key's last record.
-func (es *Entities[S, E]) wake(ctx context.Context, key string) (next int64, last evtlog.ID, err error) {
-	r := es.call(ctx, key, &call[S, E]{})
+// wake fires the key's overdue deadlines, and waits until the resulting state is archived.
+func (es *Entities[S, E]) wake(ctx context.Context, key string, background bool) (entitylog.Woken, error) {
+	r := es.call(ctx, key, &call[S, E]{background: background})
 	if r.err != nil {
-		return 0, evtlog.ID{}, r.err
+		return entitylog.Woken{Unreadable: isUnreadable(r.err)}, r.err
 	}
-	return deadlines.Millis(r.deadline), r.ID, es.waitArchived(ctx, r)
+	return entitylog.Woken{Next: deadlines.Millis(r.deadline), Anchor: r.anchor, Last: r.ID}, es.waitArchived(ctx, r)
+}
+
+// anchorAfter returns [entitylog.Woken.Anchor] as it is after the given records have been appended to v.
+func (v *version[S]) anchorAfter(records []evtlog.Record) evtlog.ID {
+	if len(records) == 0 {
+		return cmp.Or(v.marked.ID, v.first)
+	}
+	last := records[len(records)-1]
+	if _, marked := deadlines.MarkOf(last); marked {
+		return last.ID
+	}
+	return cmp.Or(v.marked.ID, v.first, records[0].ID)
 }
 
 // fireOverdue appends the events of the deadlines that have passed, and returns errRedraft if it has
@@ -93,13 +106,12 @@ func (d *draft[S, E]) updateDeadline() {
 
 func (d *draft[S, E]) isOverdue() bool { return !d.deadline.IsZero() && !d.deadline.After(d.now) }
 
-// markDeadline adds a mark to the draft's last record if the deadline has changed. It compares the new
-// deadline with both the key's last mark and the deadline of the previous state, because the
-// scheduler's timer may be set to either time. The two times can differ if the key has a record that
-// no entity wrote, or if the Deadline function has changed.
+// markDeadline adds a mark to the draft's last record if the draft changes the deadline, or if the key's
+// last mark would wake the entity too late. Otherwise the last mark stays in force even if this release
+// does not know its deadline, because the release that wrote the mark may still need the timer.
 func (d *draft[S, E]) markDeadline() {
 	at := deadlines.Millis(d.deadline)
-	unchanged := at == d.base.marked.At && d.deadline.Equal(d.baseDeadline)
+	unchanged := d.deadline.Equal(d.baseDeadline) && !deadlines.IsEarlier(at, d.base.marked.At)
 	if d.cfg.Deadline == nil || unchanged {
 		return
 	}

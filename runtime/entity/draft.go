@@ -176,6 +176,9 @@ func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 		Events: decided.events, ID: d.base.last, Duplicate: decided.duplicate,
 		cfg: d.cfg, base: d.base.state, records: d.records[:decided.end],
 	}}
+	if decided.call.decide == nil {
+		r.anchor = d.base.anchorAfter(r.records)
+	}
 	if decided.end == len(d.records) {
 		r.base, r.records = d.state, nil
 	}
@@ -228,6 +231,9 @@ func (d *draft[S, E]) encode(events []E, c *call[S, E]) ([]encodedEvent[E], erro
 		decoded, err := d.cfg.roundTrip(event, fields)
 		if err != nil {
 			return nil, err
+		}
+		if version := d.entities.timerVersion; version != "" {
+			fields = append(fields, evtlog.F(deadlines.VersionField, version))
 		}
 		encoded[i] = encodedEvent[E]{fields, decoded}
 	}

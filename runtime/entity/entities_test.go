@@ -404,17 +404,13 @@ func TestBadInputIsRejected(t *testing.T) {
 	p := oneProcess(t, config{})
 	readOnly := evtlogtest.Open(t, p.rt, runtime.StreamConfig{Name: "bank/other", ReadOnly: true})
 	_, noRequest := p.DoOnce(t.Context(), "ada", "", deposit(1))
-	type hidden struct{ Inner [1]struct{ secret int } }
-	type open struct{ Value any }
 	for want, err := range map[string]error{
 		"invalid Apply":                second(entity.Start(t.Context(), p.stream, config{})),
 		"event type is an interface":   second(entity.Start(t.Context(), p.stream, config{Apply: (*account).apply})),
 		"Types: must not be empty":     startError(p.stream, entity.Config[int, int]{Types: evtlog.Types[int]{}}),
-		"hidden.Inner.secret":          startError(p.stream, entity.Config[hidden, int]{Version: "1"}),
-		"lose entity_test.open.Va":     startError(p.stream, entity.Config[open, int]{Version: "1"}),
 		"Idle":                         startError(p.stream, entity.Config[int, int]{Idle: -1}),
 		"MaxActive":                    startError(p.stream, entity.Config[int, int]{MaxActive: -1}),
-		"result of the first":          startError(p.stream, entity.Config[time.Time, int]{Version: "1"}),
+		"result of the first":          startError(p.stream, entity.Config[time.Time, int]{}),
 		"read-only":                    startError(readOnly, entity.Config[int, int]{}),
 		"1 to 256 bytes long":          p.stateError(""),
 		"decide must not be nil":       second(p.Do(t.Context(), "ada", nil)),

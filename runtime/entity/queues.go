@@ -25,6 +25,8 @@ type call[S, E any] struct {
 	decide  func(S) ([]E, error) // nil for State
 	request *request[E]          // nil except for DoOnce
 	cause   cause                // zero except for DoFor
+	// background is true if the call only evaluates the deadline, and is no sign that the key is in use.
+	background bool
 	// done is closed once result or blocked is set.
 	done   chan struct{}
 	result result[S, E]
@@ -55,7 +57,9 @@ type result[S, E any] struct {
 	// deadline and beforeUnnumbered describe the key at Result.ID. See version for the latter.
 	deadline         time.Time
 	beforeUnnumbered evtlog.ID
-	err              error
+	// anchor is [entitylog.Woken.Anchor]. It is set only for a call without a command.
+	anchor evtlog.ID
+	err    error
 }
 
 // answer sets the call's result. The caller is not woken until the turn ends, so that the caller's
@@ -78,6 +82,8 @@ type queue[S, E any] struct {
 	busy      bool
 	idle      *list.Element // the queue's element in queues.idle, or nil while busy
 	idleSince time.Time
+	// used is false while the entity has received only background calls.
+	used bool
 	// blocked is true while a command that has exceeded maxCommandTime is running.
 	blocked bool
 }
@@ -176,6 +182,7 @@ func (qs *queues[S, E]) add(key string, c *call[S, E]) (q *queue[S, E], next not
 		return nil, next, err
 	}
 	qs.accepted++
+	q.used = q.used || !c.background
 	q.waiting = append(q.waiting, c)
 	qs.calls.Add(1)
 	return q, next, nil
@@ -298,6 +305,10 @@ func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause erro
 // markIdle makes q eligible for eviction. qs.mu must be held.
 func (qs *queues[S, E]) markIdle(q *queue[S, E]) {
 	q.busy, q.waiting = false, nil
+	if !q.used { // the next eviction takes this entity
+		q.idle = qs.idle.PushFront(q)
+		return
+	}
 	q.idle, q.idleSince = qs.idle.PushBack(q), time.Now()
 }
 

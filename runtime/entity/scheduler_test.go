@@ -52,7 +52,9 @@ func ringBell(b bell, now time.Time) []bell {
 
 func withBells(cfg bellConfig) bellConfig {
 	cfg.Apply = func(state *bell, e bell) { *state = e }
-	cfg.Deadline = func(b bell) time.Time { return b.At }
+	if cfg.Deadline == nil {
+		cfg.Deadline = func(b bell) time.Time { return b.At }
+	}
 	if cfg.OnDeadline == nil {
 		cfg.OnDeadline = ringBell
 	}
@@ -103,12 +105,17 @@ func startClockedRedis(t *testing.T) clockedRedis {
 
 func connectBells(t *testing.T, srv clockedRedis, stream runtime.StreamConfig) *bells {
 	t.Helper()
+	return deployBells(t, srv, stream, bellConfig{})
+}
+
+func deployBells(t *testing.T, srv clockedRedis, stream runtime.StreamConfig, release bellConfig) *bells {
+	t.Helper()
 	cfg := quietConfig()
 	cfg.Redis.URL = srv.URL()
 	rt, err := runtime.Start(testclock.With(wait.Context(t), srv.clock), cfg)
 	check(t, err)
 	t.Cleanup(func() { _ = rt.Stop(wait.Context(t)) })
-	b := openBells(t, rt, stream, bellConfig{})
+	b := openBells(t, rt, stream, release)
 	b.clock = srv.clock
 	return b
 }

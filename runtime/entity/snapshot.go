@@ -51,7 +51,7 @@ type snapshot[S any] struct {
 // loadSnapshot initializes the state from the key's snapshot. It ignores a snapshot that is
 // missing, malformed or of a different version.
 func (h *history[S, E]) loadSnapshot(ctx context.Context) error {
-	if h.cfg.Version == "" {
+	if h.snapshotVersion == "" {
 		return nil
 	}
 	data, err := h.log.Snapshot(ctx, h.key)
@@ -121,7 +121,7 @@ func haveEqualData[S any](a, b *S) bool {
 // saveSnapshotIfDue saves a snapshot once snapshotEvery events have been applied since the previous
 // one. Failures are logged rather than returned, because snapshots are optional.
 func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
-	if h.cfg.Version == "" || h.count-h.snapshotAt < snapshotEvery {
+	if h.snapshotVersion == "" || h.count-h.snapshotAt < snapshotEvery {
 		return
 	}
 	err := h.saveSnapshot(ctx)

@@ -23,7 +23,7 @@ const (
 	checkpointTimeout = time.Minute
 )
 
-var errUnfired = errors.New("some deadlines have passed but have not fired")
+var errUnfired = errors.New("some deadlines have passed but have not fired, or some keys have not been evaluated")
 
 type (
 	// tick starts a cycle.
@@ -46,8 +46,9 @@ type worker struct {
 	// others still wake up in time, so nobody has to poll the lease of an idle stream.
 	lease *lease.Lease
 
-	slots slots
-	index *index
+	slots     slots
+	index     *index
+	evaluator evaluator
 
 	// loaded is false if the worker must load the archive's checkpoint, which may be newer than the index.
 	loaded bool
@@ -57,6 +58,10 @@ type worker struct {
 	firing bool
 	// lateSince is the time since which there have been late timers, or zero.
 	lateSince time.Time
+	// savedAt is the time of the last checkpoint, or of the worker's start.
+	savedAt time.Time
+	// warnedOfUnknown is true once a timer that this release does not know has been logged.
+	warnedOfUnknown bool
 }
 
 // Receive implements [actor.Actor].
@@ -78,9 +83,14 @@ func (w *worker) Receive(c actor.Context) {
 		if w.firing {
 			w.wakeDue()
 		}
+	case *evaluation:
+		w.finishEvaluation(m)
 	case drainRequest:
 		m.Reply(w.drain(m.Context))
-	case *actor.Restarting, *actor.Stopping:
+	case *actor.Restarting:
+		w.lease.Release(w.self.Context())
+	case *actor.Stopping:
+		w.saveScan()
 		w.lease.Release(w.self.Context())
 	}
 }
@@ -108,12 +118,13 @@ func (w *worker) cycle(ctx context.Context) error {
 	}
 	w.firing = true
 	w.wakeDue()
-	overdue := w.countTimers()
+	w.evaluateForAWhile()
+	problem := w.findProblem()
 	if err := w.saveIfDue(ctx); err != nil {
 		return err
 	}
-	if overdue != nil {
-		return activity.WaitingError{Reason: overdue}
+	if problem != nil {
+		return activity.WaitingError{Reason: problem}
 	}
 	return w.checkFinished(ctx)
 }
@@ -122,6 +133,7 @@ func (w *worker) standBy() {
 	w.loaded, w.lateSince = false, time.Time{}
 	w.pending.Store(0)
 	w.overdue.Store(0)
+	w.evaluating.Store(false)
 }
 
 // checkFinished keeps the actor awake while wake-ups are outstanding or records await archiving,
@@ -145,12 +157,13 @@ func (w *worker) drain(ctx context.Context) error {
 		return err
 	}
 	w.wakeDue()
-	overdue := w.countTimers()
+	w.evaluateForAWhile()
+	problem := w.findProblem()
 	if w.index.isSettled(w.cfg.Now()) {
 		return nil
 	}
-	if overdue != nil {
-		return overdue
+	if problem != nil {
+		return problem
 	}
 	return errUnfired
 }
@@ -165,21 +178,25 @@ func (w *worker) catchUp(ctx context.Context) error {
 		return err
 	}
 	w.discardIfInvalid(end)
+	if err := w.readThrough(ctx, end); err != nil {
+		return err
+	}
+	scans := w.index.adopt()
+	if scans {
+		w.cfg.Logger.Info("evaluating the deadlines of existing keys", "stream", w.cfg.Stream, "version", w.cfg.Version)
+	}
+	return nil
+}
+
+func (w *worker) readThrough(ctx context.Context, end evtlog.ID) error {
 	if end == w.index.through {
 		return nil
 	}
-	if w.index.through.IsZero() {
-		w.index.unmarkedThrough, err = w.end(ctx)
-		if err != nil {
-			return err
-		}
-	}
-	now, unmarked := w.cfg.Now(), map[string]evtlog.ID{}
 	for r, err := range w.read(ctx, w.index.through, end) {
 		if err != nil {
 			return fmt.Errorf("cannot read new deadlines: %w", err)
 		}
-		w.index.add(r, now, unmarked)
+		w.index.add(r)
 	}
 	w.index.through = end
 	return nil
@@ -187,18 +204,11 @@ func (w *worker) catchUp(ctx context.Context) error {
 
 // durableEnd returns the ID up to which records may be indexed.
 func (w *worker) durableEnd(ctx context.Context) (evtlog.ID, error) {
-	if w.cfg.Archive == nil {
-		return w.end(ctx)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if w.cfg.Archive != nil {
+		return w.cfg.Reader.Watermark(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return w.cfg.Reader.Watermark(ctx)
-}
-
-// end returns the ID of the newest record, which may not be archived yet.
-func (w *worker) end(ctx context.Context) (evtlog.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	end, _, err := w.cfg.Reader.End(ctx)
 	return end, err
 }
@@ -210,7 +220,7 @@ func (w *worker) discardIfInvalid(end evtlog.ID) {
 	mayHaveLostData := w.cfg.Archive == nil && restarts != w.restarts
 	w.restarts = restarts
 	if mayHaveLostData || end.Less(w.index.through) {
-		w.index = newIndex()
+		w.index = w.emptyIndex()
 	}
 }
 
@@ -220,11 +230,11 @@ func (w *worker) load(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
-	stored, err := loadCheckpoint(ctx, w.cfg.Archive, w.cfg.Stream)
+	stored, err := loadCheckpoint(ctx, w.cfg.Archive, w.cfg.Stream, w.cfg.Version)
 	if err != nil {
 		return err
 	}
-	if w.index.through.Less(stored.through) {
+	if stored.isAheadOf(w.index) {
 		w.index = stored
 	}
 	w.loaded = true
@@ -232,15 +242,30 @@ func (w *worker) load(ctx context.Context) error {
 }
 
 func (w *worker) saveIfDue(ctx context.Context) error {
-	if w.cfg.Archive == nil || !w.index.needsCheckpoint() {
+	if w.cfg.Archive == nil || !w.index.needsCheckpoint(time.Since(w.savedAt)) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
+	return w.save(ctx, checkpointTimeout)
+}
+
+// saveScan lets the next process continue the scan where this process stops.
+func (w *worker) saveScan() {
+	if !w.loaded || !w.index.scanUnsaved {
+		return
+	}
+	if err := w.save(w.self.WorkContext(), requestTimeout); err != nil {
+		w.cfg.Logger.Warn("some deadlines will be evaluated again", "stream", w.cfg.Stream, "err", err)
+	}
+}
+
+func (w *worker) save(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := saveCheckpoint(ctx, w.cfg.Archive, w.cfg.Stream, w.index); err != nil {
 		return fmt.Errorf("cannot store the checkpoint of deadlines: %w", err)
 	}
-	w.index.unsaved = 0
+	w.index.unsaved, w.index.scanUnsaved = 0, false
+	w.savedAt = time.Now()
 	return nil
 }
 
@@ -264,7 +289,7 @@ func (w *worker) start(id evtlog.ID) {
 	u := &wakeUp{index: w.index, id: id, began: time.Now()}
 	w.slots.add(u)
 	w.self.Go(func(ctx context.Context) error {
-		u.next, u.err = w.wake(ctx, id)
+		u.woken, u.err = w.wake(ctx, target{id: id}, false)
 		w.self.Send(u)
 		return nil
 	})
@@ -277,13 +302,32 @@ func (w *worker) finish(u *wakeUp) {
 	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
 	switch {
 	case u.err == nil:
-		u.index.succeed(u.id, u.next)
+		u.index.succeed(u.id, u.woken)
+		w.warnIfUnknown(u)
 	case hasLastingGap:
 		w.cfg.Logger.Warn("deadline dropped, because earlier records of its key were removed", "stream", w.cfg.Stream, "id", u.id)
 		u.index.remove(u.id)
 	default:
 		u.index.fail(u.id, u.err, w.cfg.Now())
 	}
+}
+
+// warnIfUnknown logs the first timer that has become due for a key without a deadline.
+func (w *worker) warnIfUnknown(u *wakeUp) {
+	isUnknown := u.woken.Anchor == u.id && u.woken.Next == 0
+	if isUnknown && !w.warnedOfUnknown {
+		w.warnedOfUnknown = true
+		w.cfg.Logger.Warn("timer kept for another release, because this release finds no deadline", "stream", w.cfg.Stream, "id", u.id)
+	}
+}
+
+// findProblem counts the timers, and returns the reason why some deadlines are late, if there is one.
+func (w *worker) findProblem() error {
+	overdue := w.countTimers()
+	if w.index.scan.isRunning() {
+		return errors.Join(overdue, w.evaluator.scanErr)
+	}
+	return overdue
 }
 
 // countTimers updates the result of [Scheduler.Counts], and returns an error if overdue timers need an

@@ -3,12 +3,12 @@ package deadlines
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/tidwall/btree"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
@@ -47,34 +47,55 @@ func (f failure) isPersistent() bool {
 type index struct {
 	// through is the ID up to which the stream's records are indexed.
 	through evtlog.ID
-	// unsaved counts the records that were indexed since the last checkpoint.
-	unsaved int
-	// unmarkedThrough is the ID up to which records may lack a [Mark] because the entities had no Deadline
-	// function yet. A new index sets it to the stream's newest ID. It becomes zero at the first mark,
-	// which shows that the entities have had a Deadline function since then.
-	unmarkedThrough evtlog.ID
+	// unsaved counts the records and evaluations that a restart would repeat, because they are newer than
+	// the last checkpoint. scanUnsaved is true if the scan has advanced since that checkpoint.
+	unsaved     int
+	scanUnsaved bool
+
+	// version identifies the code whose deadlines the index contains, once its evaluations are complete.
+	version string
+	// adopted is false while a new index, or the checkpoint of another version, catches up with the log.
+	// The records of other versions then set needsScan, instead of filling the backlog.
+	adopted, needsScan bool
+	scan               scan
+	backlog            backlog
+	// kept contains the timers for which this code had nothing to fire, and the keys that it cannot read.
+	// Other code may know better, so whoever loads the checkpoint evaluates them once.
+	kept map[evtlog.ID]bool
 
 	// times maps the ID of every timer to its time. A timer is in taken while its wake-up is running,
-	// and otherwise in waiting.
+	// and otherwise in waiting. A taken timer is also in offered if its key's deadline was reported meanwhile.
 	times   map[evtlog.ID]int64
 	waiting *btree.BTreeG[timer]
 	taken   map[evtlog.ID]bool
+	offered map[evtlog.ID]int64
 
 	failures map[evtlog.ID]failure
 }
 
-func newIndex() *index {
+func newIndex(version string) *index {
 	return &index{
+		version: version, kept: map[evtlog.ID]bool{}, offered: map[evtlog.ID]int64{},
 		times: map[evtlog.ID]int64{}, waiting: btree.NewBTreeGOptions(timer.before, btree.Options{NoLocks: true}),
 		taken: map[evtlog.ID]bool{}, failures: map[evtlog.ID]failure{},
 	}
 }
 
-// set adds or moves a timer, unless its time is zero or its wake-up is running.
-func (x *index) set(t timer) {
-	if t.at == 0 || x.taken[t.id] {
-		return
+// offer adds a timer or makes it earlier, unless its time is zero. It never postpones a timer, because
+// the report may be outdated, or come from code that does not know the timer.
+func (x *index) offer(t timer) {
+	switch {
+	case x.taken[t.id]:
+		if IsEarlier(t.at, x.offered[t.id]) {
+			x.offered[t.id] = t.at
+		}
+	case IsEarlier(t.at, x.times[t.id]):
+		x.set(t)
 	}
+}
+
+// set adds or moves a timer that is not taken.
+func (x *index) set(t timer) {
 	x.waiting.Delete(timer{x.times[t.id], t.id})
 	x.times[t.id] = t.at
 	x.waiting.Set(t)
@@ -84,33 +105,28 @@ func (x *index) remove(id evtlog.ID) {
 	x.waiting.Delete(timer{x.times[id], id})
 	delete(x.times, id)
 	delete(x.taken, id)
+	delete(x.offered, id)
+	delete(x.kept, id)
 	delete(x.failures, id)
 }
 
-// add indexes the next record of the stream.
-//
-// Two kinds of record can change a deadline without carrying a [Mark]: a record that no entity wrote,
-// and an event from before the entities had a Deadline function. Such a record gets a timer that is due
-// immediately, so that the entity wakes and reports its real deadline. One such timer per key is enough,
-// so the parameter unmarked maps each key to its newest such record in the current read of the log.
-func (x *index) add(r evtlog.Record, now time.Time, unmarked map[string]evtlog.ID) {
+// add indexes the next record of the stream. If the index's version wrote the record, its [Mark] or
+// the lack of one tells the key's deadline. After any other record, the key must be evaluated.
+func (x *index) add(r evtlog.Record) {
 	x.through = r.ID
 	x.unsaved++
 	if mark, ok := MarkOf(r); ok {
-		x.unmarkedThrough = evtlog.ID{}
-		x.remove(unmarked[r.Key()]) // the mark accounts for all earlier records of its key
 		x.remove(mark.Replaces)
-		x.set(timer{mark.At, r.ID})
+		x.offer(timer{mark.At, r.ID})
+	}
+	if writtenBy(r, x.version) || evtlog.CheckKey(r.Key()) != nil {
 		return
 	}
-	keepsDeadline := writtenByEntity(r) && x.unmarkedThrough.Less(r.ID)
-	if keepsDeadline || evtlog.CheckKey(r.Key()) != nil {
-		return
+	if x.adopted {
+		x.backlog.add(target{id: r.ID, key: r.Key()})
+	} else {
+		x.needsScan = true
 	}
-	key := strings.Clone(r.Key()) // the original would keep the whole record in memory
-	x.remove(unmarked[key])
-	unmarked[key] = r.ID
-	x.set(timer{now.UnixMilli(), r.ID})
 }
 
 // isDue reports whether a waiting timer is due.
@@ -127,13 +143,19 @@ func (x *index) take() evtlog.ID {
 	return first.id
 }
 
-// succeed replaces a taken timer with the key's next one.
-func (x *index) succeed(id evtlog.ID, next timer) {
+// succeed replaces a taken timer with the key's next one. If the key has no later mark, the timer has not
+// fired, and is kept for other code.
+func (x *index) succeed(id evtlog.ID, woken entitylog.Woken) {
 	if !x.taken[id] { // a later record has replaced the timer
 		return
 	}
+	offered := x.offered[id]
 	x.remove(id)
-	x.set(next)
+	if woken.Anchor == id {
+		x.kept[id] = true
+	}
+	x.offer(timer{offered, id})
+	x.offer(timer{woken.Next, woken.Anchor})
 }
 
 // fail schedules the retry of a taken timer.
@@ -148,9 +170,9 @@ func (x *index) fail(id evtlog.ID, err error, now time.Time) {
 	x.set(timer{now.Add(delay).UnixMilli(), id})
 }
 
-// isSettled reports whether no timer is due, being woken or waiting for a retry.
+// isSettled reports whether no timer is due, being woken or waiting for a retry, and no key awaits its evaluation.
 func (x *index) isSettled(now time.Time) bool {
-	return !x.isDue(now) && len(x.taken) == 0 && len(x.failures) == 0
+	return !x.isDue(now) && len(x.taken) == 0 && len(x.failures) == 0 && !x.isEvaluating()
 }
 
 // failing counts the timers that fail persistently, and returns the error of the oldest.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
@@ -45,47 +46,110 @@ func TestMillisNeverMakesADeadlineEarlier(t *testing.T) {
 	}
 }
 
-func TestIndexFollowsRecords(t *testing.T) {
-	x, plain := newIndex(), map[string]evtlog.ID{}
-	for _, r := range []evtlog.Record{
-		record(1, "moved", seq("1"), Mark{At: 100}.Field()),
-		record(2, "cleared", seq("1"), Mark{At: 200}.Field()),
-		record(3, "moved", seq("2"), Mark{300, id(1)}.Field()),
-		record(4, "cleared", seq("2"), Mark{0, id(2)}.Field()),
-		record(5, "moved", seq("3")),
-		record(6, "plain"),
-		record(7, "plain", Mark{400, id(3)}.Field()), // the application's own field
-		{ID: id(8)},
-	} {
-		x.add(r, time.UnixMilli(50), plain)
+func byVersion(version string) evtlog.Field { return evtlog.F(VersionField, version) }
+
+func backlogOf(x *index) (ids []evtlog.ID) {
+	for _, t := range x.backlog.targets {
+		ids = append(ids, t.id)
 	}
-	if got, want := x.waiting.Items(), []timer{{50, id(7)}, {300, id(3)}}; !slices.Equal(got, want) || len(x.times) != 2 {
+	return ids
+}
+
+// reload returns the index with which a version continues from a checkpoint of x.
+func reload(t *testing.T, x *index, version string) *index {
+	t.Helper()
+	a := archivetest.NewMemory()
+	if err := saveCheckpoint(t.Context(), a, "q/s", x); err != nil {
+		t.Fatal(err)
+	}
+	loaded, err := loadCheckpoint(t.Context(), a, "q/s", version)
+	if err != nil {
+		t.Fatal(err)
+	}
+	loaded.adopt()
+	return loaded
+}
+
+func TestIndexFollowsRecords(t *testing.T) {
+	x, own := newIndex("a"), byVersion("a")
+	x.adopt()
+	for _, r := range []evtlog.Record{
+		record(1, "moved", seq("1"), own, Mark{At: 100}.Field()),
+		record(2, "cleared", seq("1"), own, Mark{At: 200}.Field()),
+		record(3, "moved", seq("2"), own, Mark{300, id(1)}.Field()),
+		record(4, "cleared", seq("2"), own, Mark{0, id(2)}.Field()),
+		record(5, "moved", seq("3"), own),
+		record(6, "plain"),
+		record(7, "plain", own, Mark{400, id(3)}.Field()), // the application's own fields
+		{ID: id(8)},
+		record(9, "other release", seq("1"), byVersion("b"), Mark{At: 500}.Field()),
+		record(10, "no Deadline", seq("1")),
+	} {
+		x.add(r)
+	}
+	x.backlog.begin()
+	x.add(record(11, "plain")) // the running evaluation may miss this record
+	x = reload(t, x, "a")
+	if got, want := x.waiting.Items(), []timer{{300, id(3)}, {500, id(9)}}; !slices.Equal(got, want) || len(x.times) != 2 {
 		t.Errorf("the timers are %v, want %v", got, want)
+	}
+	if got, want := backlogOf(x), []evtlog.ID{id(7), id(9), id(10), id(11)}; !slices.Equal(got, want) {
+		t.Errorf("the backlog is %v, want %v", got, want)
 	}
 }
 
-func TestIndexWakesExistingKeysUpToTheFirstMark(t *testing.T) {
-	x, plain := newIndex(), map[string]evtlog.ID{}
-	x.unmarkedThrough, x.unsaved = id(5), checkpointInterval
-	if x.needsCheckpoint() {
-		t.Error("a checkpoint would hide the remaining keys from the next scheduler")
+func TestANewIndexScansOnlyAfterRecordsOfOtherVersions(t *testing.T) {
+	for writer, want := range map[string]bool{"a": false, "b": true} {
+		x := newIndex("a")
+		x.add(record(1, "ada", seq("1"), byVersion(writer)))
+		scans := x.adopt()
+		if scans != want || !x.backlog.isEmpty() {
+			t.Errorf("a record of version %s leaves %+v", writer, x)
+		}
 	}
-	for _, r := range []evtlog.Record{
-		record(1, "old", seq("1")),
-		record(2, "old", seq("2")),
-		record(3, "marked", seq("1")),
-		record(4, "marked", seq("2"), Mark{At: 100}.Field()),
-		record(5, "new", seq("1")),
-	} {
-		x.add(r, time.UnixMilli(50), plain)
+}
+
+func TestOnlyALaterMarkRemovesATimer(t *testing.T) {
+	for name, next := range map[string]int64{"unknown": 0, "postponed": 900} {
+		x := indexOf(1)
+		x.succeed(x.take(), entitylog.Woken{Next: next, Anchor: id(1)})
+		if !x.isSettled(time.UnixMilli(500)) {
+			t.Errorf("%s: the timer is due again", name)
+		}
+		x = reload(t, reload(t, x, "a"), "a")
+		if got := backlogOf(x); !slices.Equal(got, []evtlog.ID{id(1)}) {
+			t.Errorf("%s: the next process evaluates %v", name, got)
+		}
+		x.add(record(3, "ada", seq("2"), byVersion("a"), Mark{0, id(1)}.Field()))
+		if len(x.kept)+len(x.times) != 0 {
+			t.Errorf("%s: a later mark leaves %+v", name, x)
+		}
 	}
-	if got, want := x.waiting.Items(), []timer{{50, id(2)}, {100, id(4)}}; !slices.Equal(got, want) {
+}
+
+func TestAKeptTimerEndsWithItsKey(t *testing.T) {
+	x := indexOf(1)
+	x.succeed(x.take(), entitylog.Woken{Anchor: id(1)})
+	x = reload(t, x, "a")
+	x.applyEvaluation(&evaluation{id: x.backlog.begin().id}, time.Now()) // the record has been erased
+	if reload(t, x, "a").isEvaluating() {
+		t.Error("the timer is still stored")
+	}
+}
+
+func TestAnOutdatedReportPostponesNoTimer(t *testing.T) {
+	x := indexOf(1)
+	taken := x.take()
+	x.offer(timer{200, taken})
+	x.succeed(taken, entitylog.Woken{Next: 900, Anchor: taken})
+	x.offer(timer{800, taken})
+	if got, want := x.waiting.Items(), []timer{{200, taken}}; !slices.Equal(got, want) {
 		t.Errorf("the timers are %v, want %v", got, want)
 	}
 }
 
 func TestAFailingTimerBacksOffAndBecomesOverdue(t *testing.T) {
-	x, now, broken := newIndex(), time.Unix(100, 0), errors.New("broken")
+	x, now, broken := newIndex("a"), time.Unix(100, 0), errors.New("broken")
 	x.set(timer{1, id(1)})
 	if x.late(now) != 1 {
 		t.Error("the timer is not late")
@@ -102,7 +166,7 @@ func TestAFailingTimerBacksOffAndBecomesOverdue(t *testing.T) {
 	if n, err := x.failing(); n != 1 || !errors.Is(err, broken) {
 		t.Errorf("%d timers fail with %v", n, err)
 	}
-	x.succeed(x.take(), timer{})
+	x.succeed(x.take(), entitylog.Woken{})
 	if !x.isSettled(now) || len(x.times) != 0 {
 		t.Errorf("a success leaves %+v", x)
 	}
@@ -136,7 +200,7 @@ func TestOverloadDoesNotRaiseConcurrency(t *testing.T) {
 }
 
 func indexOf(timers int) *index {
-	x := newIndex()
+	x := newIndex("a")
 	x.through = id(timers + 1)
 	for n := 1; n <= timers; n++ {
 		x.set(timer{int64(n), id(n)})
@@ -151,7 +215,7 @@ func TestACheckpointReplacesThePreviousOne(t *testing.T) {
 		if err := saveCheckpoint(t.Context(), a, "q/s", want); err != nil {
 			t.Fatal(err)
 		}
-		got, err := loadCheckpoint(t.Context(), a, "q/s")
+		got, err := loadCheckpoint(t.Context(), a, "q/s", "a")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,9 @@ import (
 )
 
 const (
+	// VersionField contains the [Config.Version] of the code that wrote a record or a checkpoint.
+	VersionField = "version"
+
 	fieldName = "deadline"
 	// MaxFieldBytes is an upper bound for the size of a mark's field: its name, an int64, a space and an ID.
 	MaxFieldBytes = len(fieldName) + 19 + 1 + 14
@@ -33,6 +36,9 @@ func Millis(deadline time.Time) int64 {
 	}
 	return max(deadline.Add(time.Millisecond-1).UnixMilli(), 1)
 }
+
+// IsEarlier compares two results of [Millis], in which zero means never.
+func IsEarlier(at, other int64) bool { return at != 0 && (other == 0 || at < other) }
 
 // Field encodes the mark as a record field.
 func (m Mark) Field() evtlog.Field {
@@ -63,6 +69,11 @@ func MarkOf(r evtlog.Record) (m Mark, ok bool) {
 		return Mark{}, false
 	}
 	return Mark{At: int64(at), Replaces: replaces}, true
+}
+
+func writtenBy(r evtlog.Record, version string) bool {
+	writer, _ := r.Get(VersionField)
+	return writer == version && writtenByEntity(r)
 }
 
 func writtenByEntity(r evtlog.Record) bool {

@@ -36,6 +36,8 @@ type Config struct {
 	Now      func() time.Time
 
 	Wake entitylog.Wake
+	// Version identifies the code behind Wake. The entities store it in the [VersionField] of their records.
+	Version string
 	// MaxActive is the limit of active entities, of which the scheduler keeps at most half busy.
 	MaxActive int
 }
@@ -45,6 +47,8 @@ type Scheduler struct {
 	cfg              Config
 	component        *supervise.Component
 	pending, overdue atomic.Int64
+	evaluating       atomic.Bool
+	evaluated        atomic.Int64
 }
 
 // Start starts a scheduler as a child of parent. It does not wait for Redis or the archive.
@@ -61,10 +65,24 @@ func Start(ctx context.Context, parent *supervise.Component, cfg Config) (*Sched
 
 func (s *Scheduler) newWorker(self *supervise.Self) actor.Actor {
 	return &worker{
-		Scheduler: s, self: self, index: newIndex(),
+		Scheduler: s, self: self, index: s.emptyIndex(), savedAt: time.Now(),
 		lease: lease.New(s.cfg.Redis.Lease(name), lease.Config{}),
 		slots: slots{limit: max(s.cfg.MaxActive/2, 1)},
 	}
+}
+
+// emptyIndex returns the index with which to read the whole log. A stream without an archive has no key
+// list, so its keys are evaluated through the backlog instead of a scan.
+func (s *Scheduler) emptyIndex() *index {
+	x := newIndex(s.cfg.Version)
+	x.adopted = s.cfg.Archive == nil
+	return x
+}
+
+// Evaluation reports whether this process is evaluating the deadlines of existing keys, and how many
+// evaluations it has made since it started.
+func (s *Scheduler) Evaluation() (running bool, evaluated int64) {
+	return s.evaluating.Load(), s.evaluated.Load()
 }
 
 // Counts returns the number of timers, and how many of them are overdue. Here a timer is overdue only
@@ -76,7 +94,7 @@ func (s *Scheduler) Counts() (pending, overdue int) {
 
 // Drain waits until all deadlines that have passed have fired. If the stream has an archive, Drain ignores
 // deadlines that were set by records that are not archived yet. It wakes the entities even if another
-// process holds the lease.
+// process holds the lease, and completes the evaluation of existing keys without pauses.
 func (s *Scheduler) Drain(ctx context.Context) error {
 	const poll = 5 * time.Millisecond
 	var reason error

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
@@ -30,8 +31,8 @@ type wakeUp struct {
 	id    evtlog.ID
 	began time.Time
 
-	next timer
-	err  error
+	woken entitylog.Woken
+	err   error
 }
 
 // slots limits the concurrency of wake-ups.
@@ -68,32 +69,37 @@ func (s *slots) remove(u *wakeUp, now time.Time) {
 	s.running = slices.Delete(s.running, i, i+1)
 }
 
-// wake calls the entity to which a record belongs, and returns the key's next timer. That timer
-// refers to the key's last record, so that several timers of one key merge into one.
-func (s *Scheduler) wake(ctx context.Context, id evtlog.ID) (timer, error) {
+// wake calls the entity of a target. The result is zero if the target's record no longer exists.
+func (s *Scheduler) wake(ctx context.Context, t target, background bool) (entitylog.Woken, error) {
 	ctx, cancel := context.WithTimeout(ctx, wakeTimeout)
 	defer cancel()
-	key, err := s.keyOf(ctx, id)
+	key, err := s.keyOf(ctx, t)
 	if err != nil {
-		return timer{}, fmt.Errorf("cannot read record %s: %w", id, err)
+		return entitylog.Woken{}, err
 	}
-	if key == "" {
-		return timer{}, nil
+	if evtlog.CheckKey(key) != nil {
+		return entitylog.Woken{}, nil
 	}
-	next, last, err := s.cfg.Wake(ctx, key)
+	woken, err := s.cfg.Wake(ctx, key, background)
 	if err != nil {
-		return timer{}, err
+		return woken, err
 	}
-	if last.Less(id) { // for example, because the key has just been erased
-		return timer{}, fmt.Errorf("cannot fire the deadline of record %s: %w", id, errStateBehind)
+	if woken.Last.Less(t.id) { // for example, because the key has just been erased
+		return entitylog.Woken{}, fmt.Errorf("cannot fire the deadline of record %s: %w", t.id, errStateBehind)
 	}
-	return timer{next, last}, nil
+	return woken, nil
 }
 
-// keyOf returns the key of a record, or "" if the record has been erased or has expired.
-func (s *Scheduler) keyOf(ctx context.Context, id evtlog.ID) (string, error) {
-	for r, err := range s.read(ctx, id.Prev(), id) {
-		return r.Key(), err
+// keyOf returns the key of a target, or "" if the target is zero or its record has been removed.
+func (s *Scheduler) keyOf(ctx context.Context, t target) (string, error) {
+	if t.key != "" || t.id.IsZero() {
+		return t.key, nil
+	}
+	for r, err := range s.read(ctx, t.id.Prev(), t.id) {
+		if err != nil {
+			return "", fmt.Errorf("cannot read record %s: %w", t.id, err)
+		}
+		return r.Key(), nil
 	}
 	return "", nil
 }

@@ -76,10 +76,21 @@ type LastRecord struct {
 	ReadThrough evtlog.ID
 }
 
-// Wake makes an entity fire its overdue deadlines. It returns the entity's next deadline in Unix
-// milliseconds, or zero, and the ID of the key's last record. If the stream has an archive, Wake must
-// wait until that record is archived, because a loss of Redis could otherwise bring the old deadline back.
-type Wake func(ctx context.Context, key string) (next int64, last evtlog.ID, err error)
+// Wake makes an entity fire its overdue deadlines. If the stream has an archive, Wake must wait until the
+// key's last record is archived, because a loss of Redis could otherwise bring the old deadline back.
+// If background is true, the entity must not displace the entities that the application is using.
+type Wake func(ctx context.Context, key string, background bool) (Woken, error)
+
+// Woken describes a key after [Wake].
+type Woken struct {
+	// Next is the key's next deadline in Unix milliseconds, or zero.
+	Next int64
+	// Anchor is the ID that names the key's timer: that of the newest record that marks a deadline, or
+	// else that of the first record. Last is the ID of the last record.
+	Anchor, Last evtlog.ID
+	// Unreadable accompanies an error that no retry can cure, because this release cannot rebuild the state.
+	Unreadable bool
+}
 
 // Snapshots stores the snapshots of a stream's entities, in Redis or in a data directory.
 type Snapshots interface {

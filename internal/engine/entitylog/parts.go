@@ -47,8 +47,8 @@ type Runtime interface {
 	// of their counters. It sets the stream's entity mark, and fails if the stream is read-only.
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
-	// maxActive is the limit of active entities.
-	StartScheduler(ctx context.Context, wake Wake, maxActive int) error
+	// version identifies the code that computes deadlines, and maxActive is the limit of active entities.
+	StartScheduler(ctx context.Context, wake Wake, version string, maxActive int) error
 	// AppendAtomic submits an atomic append. With Commit durability, it also waits for the archive.
 	AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error)
 	// OtherStream returns the parts of any stream that is open in the same runtime, or nil.
