@@ -134,6 +134,7 @@ func (r *reader) readRound(ctx context.Context, f archive.Floor, ids archive.Ran
 		r.advance(ids.After, ids.To)
 		return nil
 	}
+	tier.NoteBucketRead(ctx)
 	scans, err := r.planScans(ctx, wanted)
 	if err != nil {
 		return r.wrap(err)

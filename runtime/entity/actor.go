@@ -162,7 +162,7 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		return err
 	}
 	e.answer(d)
-	h.saveSnapshotIfDue(t.ctx)
+	h.saveSnapshotIfDue(t)
 	return nil
 }
 

@@ -175,7 +175,7 @@ func TestDoForRecognizesOldCausesWithABoundedSnapshot(t *testing.T) {
 	p := startProcess(t, srv.URL(), runtime.StreamConfig{}, withSnapshots)
 	paid := pay(t, p.openPayments(runtime.StreamConfig{}), 1+2*snapshotEvery)
 	p.creditAll(paid[1:]...)
-	if size := len(srv.Do("GET", snapshotKey("ada"))); size > 20*recentCauses {
+	if size := len(srv.Do("HGET", snapshotHash, snapshotField("ada"))); size > 20*recentCauses {
 		t.Errorf("the snapshot has %d bytes", size)
 	}
 	p.wantRebuild("ada", len(paid)-1, 0)

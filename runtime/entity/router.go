@@ -46,6 +46,7 @@ func (r *router[S, E]) Receive(c actor.Context) {
 		for _, q := range r.queues.restart(c.ActorSystem().Root) {
 			r.spawn(c, q)
 		}
+		r.self.Go(r.removeOldSnapshots)
 		r.self.Ready()
 		r.self.After(r.cfg.Idle, evictIdle{})
 	case activation[S, E]:

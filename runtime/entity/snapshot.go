@@ -1,6 +1,7 @@
 package entity
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -15,11 +16,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/eventjson"
-	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 )
 
-// A snapshot caches an entity's state in a Redis string or a file, so that a rebuild need not
+// A snapshot caches an entity's state in Redis or in a file, so that a rebuild need not
 // replay every event. Losing a snapshot only makes the next rebuild slower. Like the state in
 // memory, a snapshot becomes invalid when its first or last record is removed from the log.
 const (
@@ -51,14 +51,17 @@ type snapshot[S any] struct {
 // loadSnapshot initializes the state from the key's snapshot. It ignores a snapshot that is
 // missing, malformed or of a different version.
 func (h *history[S, E]) loadSnapshot(ctx context.Context) error {
-	if h.snapshotVersion == "" {
+	if h.snapshots.unsuitable != nil {
 		return nil
 	}
 	data, err := h.log.Snapshot(ctx, h.key)
 	if err != nil {
 		return err
 	}
-	if v, ok := decodeSnapshot[S](data, h.snapshotVersion); ok {
+	if !bytes.HasPrefix(data, []byte(h.snapshots.prefix)) { // an UnmarshalJSON method must not see the state of other code
+		return nil
+	}
+	if v, ok := decodeSnapshot[S](data, h.snapshots.version); ok {
 		h.version, h.snapshotAt = v, v.count
 	}
 	return nil
@@ -116,30 +119,6 @@ func haveEqualData[S any](a, b *S) bool {
 	a, _ = deepCopy(a)
 	b, _ = deepCopy(b)
 	return reflect.DeepEqual(a, b)
-}
-
-// saveSnapshotIfDue saves a snapshot once snapshotEvery events have been applied since the previous
-// one. Failures are logged rather than returned, because snapshots are optional.
-func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
-	if h.snapshotVersion == "" || h.count-h.snapshotAt < snapshotEvery {
-		return
-	}
-	err := h.saveSnapshot(ctx)
-	if ctx.Err() != nil { // the next turn tries again
-		return
-	}
-	if err != nil {
-		h.log.Logger().Warn("cannot store entity snapshot", "stream", h.log.Name(), "key", h.key, "err", err)
-	}
-	h.snapshotAt = h.count
-}
-
-func (h *history[S, E]) saveSnapshot(ctx context.Context) error {
-	data, err := encodeSnapshot(h.version, h.snapshotVersion)
-	if err != nil {
-		return err
-	}
-	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, Last: h.last, Erasures: h.checkedRemovals.Erasures, TTL: snapshotTTL})
 }
 
 // shape describes the properties of a state type that matter for snapshots.

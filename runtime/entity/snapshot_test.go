@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -28,14 +29,16 @@ import (
 
 var withSnapshots = config{Version: "1", MaxActive: 1}
 
-// snapshotKey follows docs/contributing/formats/wire.md.
-func snapshotKey(key string) string {
+// snapshotHash and snapshotField follow docs/contributing/formats/wire.md.
+const snapshotHash = "emq:{bank}:stream:accounts:snapshot:newer"
+
+func snapshotField(key string) string {
 	sum := sha256.Sum256([]byte(key))
-	return "emq:{bank}:stream:accounts:snapshot:" + base64.RawURLEncoding.EncodeToString(sum[:18])
+	return base64.RawURLEncoding.EncodeToString(sum[:18])
 }
 
 func hasSnapshot(srv *redistest.Server, key string) bool {
-	return len(srv.List("KEYS", snapshotKey(key))) > 0
+	return slices.Contains(srv.List("HKEYS", snapshotHash), snapshotField(key))
 }
 
 // wantRebuild checks the balance of a key that is not in memory, and how many events its rebuild applies.
@@ -57,12 +60,12 @@ func TestASnapshotShortensTheRebuild(t *testing.T) {
 	p.wantRebuild("ada", snapshotEvery+3, 3)
 
 	records := evtlogtest.Records(t, p.stream)
-	stored := srv.Do("GET", snapshotKey("ada"))
+	stored := srv.Do("HGET", snapshotHash, snapshotField("ada"))
 	want := fmt.Sprintf(`","count":1000,"first":"%s","last":"%s","state":{"Balance":1000,"Events":1000}}`, records[0].ID, records[999].ID)
 	if !strings.HasPrefix(stored, `{"version":"1 `) || !strings.HasSuffix(stored, want) {
 		t.Errorf("the snapshot is %s", stored)
 	}
-	ms, _ := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", snapshotKey("ada")), ":"))
+	ms, _ := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", snapshotHash), ":"))
 	if ttl := time.Duration(ms) * time.Millisecond; ttl <= 29*day || ttl > 30*day {
 		t.Errorf("the snapshot lives for %s", ttl)
 	}
@@ -72,7 +75,7 @@ func TestASnapshotShortensTheRebuild(t *testing.T) {
 		strings.Replace(stored, `"1 `, `"2 `, 1),
 		strings.Replace(stored, records[999].ID.String(), records[1002].ID.Next().String(), 1), // ahead of the log
 	} {
-		srv.Do("SET", snapshotKey("ada"), strings.Replace(useless, `"Balance":1000`, `"Balance":-1`, 1))
+		srv.Do("HSET", snapshotHash, snapshotField("ada"), strings.Replace(useless, `"Balance":1000`, `"Balance":-1`, 1))
 		p.wantRebuild("ada", snapshotEvery+3, snapshotEvery+3)
 	}
 	p.wantRebuild("ada", snapshotEvery+3, 0)
@@ -256,7 +259,7 @@ func TestEntitiesOnACluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, 3)
 	p := startProcess(t, cluster.URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, withSnapshots)
-	owner, _ := cluster.Owner(t, int(keyspace.Slot(snapshotKey("ada"))))
+	owner, _ := cluster.Owner(t, int(keyspace.Slot(snapshotHash)))
 	for _, key := range []string{"ada", "{bob}"} {
 		p.fill(key, snapshotEvery)
 		p.wantWritten(key, "r1", deposit(1))

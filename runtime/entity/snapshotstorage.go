@@ -39,6 +39,9 @@ func (r redisSnapshots) SetSnapshot(ctx context.Context, key string, s entitylog
 	return r.stream.Redis.Snapshots().Set(ctx, key, s.Data, s.Erasures, s.TTL)
 }
 
+// RemoveOtherSnapshots does nothing, because another release may still be running. New snapshots displace old ones.
+func (redisSnapshots) RemoveOtherSnapshots(context.Context, string) error { return nil }
+
 type diskSnapshots struct {
 	stream *entitylog.Parts
 	store  *snapshotstore.Store
@@ -54,6 +57,10 @@ func (d diskSnapshots) Snapshot(_ context.Context, key string) ([]byte, error) {
 		d.stream.Logger.Warn("cannot read entity snapshot, replaying all events", "stream", d.stream.Name, "err", err)
 	}
 	return data, nil
+}
+
+func (d diskSnapshots) RemoveOtherSnapshots(ctx context.Context, prefix string) error {
+	return d.store.RemoveOthers(ctx, d.stream.Name, prefix)
 }
 
 // SetSnapshot waits for the archive even without Commit durability, because the file would

@@ -115,6 +115,12 @@ func (l *streamLog) HasLost(ctx context.Context, key string, gap *evtlog.GapErro
 	return len(spans) > 0, err
 }
 
+// IsIndexed relies on the end of a span, which is a record of the key. Any other ID in a span may never have been archived.
+func (l *streamLog) IsIndexed(ctx context.Context, key string, id, end evtlog.ID) (bool, error) {
+	spans, err := l.stream.Archive.Spans(ctx, l.stream.Name, archive.Range{After: id.Prev(), AtLeast: end, Key: key}, 1)
+	return len(spans) > 0 && spans[0].Last == id, err
+}
+
 func (l *streamLog) VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error) {
 	end, state, err := l.stream.Reader.VisibleEnd(ctx)
 	return end, state.Epoch, err

@@ -22,14 +22,6 @@ func (c Config[S, E]) timerVersion() string {
 	return base64.RawURLEncoding.EncodeToString(sum[:6])
 }
 
-// snapshotVersion identifies the code and the type of a snapshot, or is empty if JSON cannot restore the type.
-func (c Config[S, E]) snapshotVersion(state shape) string {
-	if state.lostField != "" {
-		return ""
-	}
-	return c.Version + " " + state.hash
-}
-
 // buildIdentity returns the default of Config.Version. The module version and the VCS revision would not
 // do, because many builds lack them, and uncommitted changes do not alter them. If the executable is
 // unreadable, the identity is random, which causes needless work but no wrong state.

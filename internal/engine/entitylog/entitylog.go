@@ -57,6 +57,9 @@ type Log interface {
 	// HasLost reports whether the archive's key index shows that a gap contained records of a key. The
 	// index knows the records that were damaged, but not those that expired.
 	HasLost(ctx context.Context, key string, gap *evtlog.GapError) (bool, error)
+	// IsIndexed reports whether the archive's key index proves that a key has the record id, which saves
+	// reading that record from the bucket. end is a result of CommittedEnd. False proves nothing.
+	IsIndexed(ctx context.Context, key string, id, end evtlog.ID) (bool, error)
 	// VisibleEnd returns the ID up to which users may see the stream, which is the watermark if the
 	// stream uses Commit. With any durability, the epoch changes when a recovery may have undone records.
 	VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error)
@@ -99,6 +102,8 @@ type Snapshots interface {
 	// SetSnapshot stores the snapshot of a key, unless an erasure has happened since s.Erasures was
 	// read.
 	SetSnapshot(ctx context.Context, key string, s Snapshot) error
+	// RemoveOtherSnapshots frees the space of the snapshots that do not begin with prefix.
+	RemoveOtherSnapshots(ctx context.Context, prefix string) error
 }
 
 // Snapshot is the encoded state of a key.

@@ -115,10 +115,8 @@ func (l *Log) Delete(ctx context.Context) error {
 		return err
 	}
 	keys = slices.DeleteFunc(keys, func(key string) bool { return key == LeaseKey(l.stream, RecoveryLease) })
-	if err := l.exec(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
-		return err
-	}
-	return l.Snapshots().deleteAll(ctx, addr) // removes snapshots that were stored during the scan
+	keys = append(keys, l.Snapshots().hashes()...) // a snapshot may have been stored during the scan
+	return l.exec(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil)
 }
 
 // Delete removes a group with its pending entries, failure notes, catch-up stream, redrive queue,

@@ -75,6 +75,18 @@ func hasValidHeader(path string) bool {
 	return err == nil
 }
 
+// lacksPrefix reports whether the snapshot in a file is known not to begin with prefix.
+func lacksPrefix(path, prefix string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	start := make([]byte, len(prefix))
+	_, err = file.ReadAt(start, int64(headerBytes))
+	return err == nil && string(start) != prefix
+}
+
 // readVerified reads up to limit bytes, which must end with a checksum. It returns them without the checksum.
 func readVerified(path string, limit int) ([]byte, error) {
 	info, err := os.Lstat(path)

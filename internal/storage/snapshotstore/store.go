@@ -96,7 +96,9 @@ func (s *Store) BeginErase(ctx context.Context, stream evtlog.StreamName, keys [
 	for _, key := range keys {
 		erased[s.path(stream, key)] = true
 	}
-	return s.beginRemoval(stream, func() error { return s.removeErased(ctx, stream, erased) })
+	// A file without a valid header, such as the remains of an interrupted write, could contain the state of any key.
+	mayBeErased := func(path string) bool { return erased[path] || !hasValidHeader(path) }
+	return s.beginRemoval(stream, func() error { return s.removeMatching(ctx, stream, mayBeErased) })
 }
 
 // BeginDelete is [Store.BeginErase] for all keys of a stream.
@@ -112,6 +114,11 @@ func (s *Store) beginRemoval(stream evtlog.StreamName, remove func() error) (end
 		return nil, s.removalError(err)
 	}
 	return end, nil
+}
+
+// RemoveOthers removes the stream's snapshots that do not begin with prefix. The store stays usable meanwhile.
+func (s *Store) RemoveOthers(ctx context.Context, stream evtlog.StreamName, prefix string) error {
+	return s.removeMatching(ctx, stream, func(path string) bool { return hasValidHeader(path) && lacksPrefix(path, prefix) })
 }
 
 // Prune removes the snapshots of other archives, and of all streams except keep. Call it before the store is used.
@@ -145,10 +152,8 @@ func (s *Store) updateFence(stream evtlog.StreamName, update func(*fence)) {
 	s.fences[stream] = f
 }
 
-// removeErased removes the stream's snapshots whose paths are in erased. It also removes every file
-// without a valid header, such as the remains of an interrupted write, because such a file could
-// contain the state of any key.
-func (s *Store) removeErased(ctx context.Context, stream evtlog.StreamName, erased map[string]bool) error {
+// removeMatching removes the stream's files that matches selects.
+func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, matches func(path string) bool) error {
 	folder := s.folder(stream)
 	entries, err := readDirNoFollow(folder)
 	if isAbsent(err) {
@@ -161,7 +166,7 @@ func (s *Store) removeErased(ctx context.Context, stream evtlog.StreamName, eras
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err := s.removeIfErased(filepath.Join(folder, entry.Name()), erased); err != nil {
+		if err := s.removeIfMatching(filepath.Join(folder, entry.Name()), matches); err != nil {
 			return err
 		}
 	}
@@ -181,10 +186,10 @@ func readDirNoFollow(folder string) ([]os.DirEntry, error) {
 	return os.ReadDir(folder)
 }
 
-func (s *Store) removeIfErased(path string, erased map[string]bool) error {
+func (s *Store) removeIfMatching(path string, matches func(path string) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !erased[path] && hasValidHeader(path) {
+	if !matches(path) {
 		return nil
 	}
 	return busyfile.Retry(func() error { return os.RemoveAll(path) })

@@ -9,6 +9,7 @@ package tier
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -34,6 +35,20 @@ type BucketArchive interface {
 // Without the declaration, an erasure rejects an empty bucket as probably the wrong one, although an
 // interrupted first upload also leaves the bucket empty.
 type KnownBucket struct{ archive.Archive }
+
+type bucketReadKey struct{}
+
+// WatchBucketReads returns a context whose reads set used if they need the bucket, and are therefore expensive.
+func WatchBucketReads(ctx context.Context, used *atomic.Bool) context.Context {
+	return context.WithValue(ctx, bucketReadKey{}, used)
+}
+
+// NoteBucketRead sets the flag that was passed to [WatchBucketReads], if any.
+func NoteBucketRead(ctx context.Context) {
+	if used, ok := ctx.Value(bucketReadKey{}).(*atomic.Bool); ok {
+		used.Store(true)
+	}
+}
 
 type progressKey struct{}
 

@@ -3,8 +3,13 @@
 --
 -- Reply: the new count of erasures.
 
-local erasures = KEYS[1] -- the erasure counter
--- KEYS[2...]: the snapshots
+local newer = KEYS[1]    -- the hash of newer snapshots
+local older = KEYS[2]    -- the hash of older snapshots
+local erasures = KEYS[3] -- the erasure counter
+-- ARGV[1...]: the entities' fields
 
-for i = 2, #KEYS do redis.call('UNLINK', KEYS[i]) end -- first, so that the script may write at the memory limit
+for i = 1, #ARGV do -- first, so that the script may write at the memory limit
+  redis.call('HDEL', newer, ARGV[i])
+  redis.call('HDEL', older, ARGV[i])
+end
 return redis.call('INCR', erasures)
