@@ -3,6 +3,7 @@ package entity
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -28,6 +29,11 @@ func (es *Entities[S, E]) wake(ctx context.Context, key string, background bool)
 		return entitylog.Woken{Unreadable: isUnreadable(r.err)}, r.err
 	}
 	return entitylog.Woken{Next: deadlines.Millis(r.deadline), Anchor: r.anchor, Last: r.ID}, es.waitArchived(ctx, r)
+}
+
+// isUnreadable reports whether an error means that this release cannot rebuild a key.
+func isUnreadable(err error) bool {
+	return errors.Is(err, evtlog.ErrUnknownType) || errors.Is(err, evtlog.ErrConflict)
 }
 
 // anchorAfter returns [entitylog.Woken.Anchor] as it is after the given records have been appended to v.

@@ -94,8 +94,9 @@ func TestTheAppendsOfOlderReleasesAreEvaluated(t *testing.T) {
 func TestAScanPassesAKeyThatCannotBeRebuilt(t *testing.T) {
 	t.Parallel()
 	srv, stream := startClockedRedis(t), commitTo(evtlogtest.NewArchive())
+	misnumbered := startRuntime(t, srv.URL(), stream).Stream(streamName).Key("ada")
+	check(t, second(misnumbered.Append(wait.Context(t), evtlog.F("seq", "0"), evtlog.F("data", "{}"))))
 	old := deployBells(t, srv, stream, oldRelease("old"))
-	check(t, second(old.stream.Key("ada").Append(runtime.ForceAppend(t.Context()), evtlog.F("data", "no JSON"))))
 	old.set("bob", bell{At: longAgo})
 	old.stop()
 	connectBells(t, srv, stream).wantRings("bob", 1)
