@@ -52,7 +52,7 @@ func (s *Stream) newEntityParts() *entitylog.Parts {
 	return &entitylog.Parts{
 		Runtime: entityRuntime{s}, Name: s.name, Commit: s.cfg.Durability == Commit, Expire: s.cfg.Expire,
 		Redis: s.redis, Archive: s.archive, ExternalArchive: s.archive == nil && s.recovery.IsArchived(),
-		Reader: s.reader, Waiters: s.waiters, Copies: &s.rt.copies, Snapshots: s.rt.snapshotStore(),
+		AwaitReadable: s.recovery.AwaitReadable, Reader: s.reader, Waiters: s.waiters, Copies: &s.rt.copies, Snapshots: s.rt.snapshotStore(),
 		Logger: s.rt.cfg.Logger, Now: s.rt.Now, ReplayCheck: s.rt.failTest, IdempotencyWindow: s.idempotencyWindow(),
 	}
 }
@@ -89,6 +89,10 @@ func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, 
 func (e entityRuntime) AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error) {
 	result, err := e.stream.sendAtomic(ctx, a)
 	return result.ID, result.Duplicate, err
+}
+
+func (e entityRuntime) RemoveKeys(ctx context.Context, last map[string]evtlog.ID) (removed []string, err error) {
+	return e.stream.tiers().RemoveKeys(ctx, last)
 }
 
 func (e entityRuntime) OtherStream(name evtlog.StreamName) *entitylog.Parts {

@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/actors/deadlines"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
-	"github.com/evtlog/evtlog/internal/engine/staleness"
-	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // Erase removes all records and dead letters with the given keys from Redis, the archive and the
@@ -30,8 +26,10 @@ import (
 // After Erase has returned, no new read, follower or delivery in this runtime returns the records.
 // Other processes stop returning them within three seconds.
 //
-// An erased entity forgets which effects it has received through DoFor, so a redelivery or a seek
-// would recreate its key. Make the commands of those effects refuse unknown keys.
+// Erase first archives a tombstone for each key, which contains a salted hash of the key and the ID up
+// to which it is erased. The records then stay erased after a loss of Redis, a retry, or a restore with
+// the same bucket. Records that are appended later are kept. During the erasure, calls to the keys'
+// entities wait for up to two seconds, and then fail with [evtlog.ErrUnavailable].
 //
 // If another Redis client has written a matching entry whose ID or size evtlog does not support,
 // Erase removes everything else and returns an error that names the entry.
@@ -47,8 +45,7 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 	if err := s.Admin().CheckArchive(ctx); err != nil {
 		return 0, err
 	}
-	defer s.invalidateCopies()
-	erased, incomplete := s.eraseWithDeadlines(ctx, keys)
+	erased, incomplete := s.eraseOwn(ctx, keys)
 	if _, restIsErased := errors.AsType[*lifecycle.UnarchivableError](incomplete); incomplete != nil && !restIsErased {
 		return erased, incomplete
 	}
@@ -65,39 +62,10 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 	return erased, incomplete
 }
 
-// eraseWithDeadlines is eraseOwn, but also removes the events of deadlines that fire meanwhile, which
-// the caller cannot prevent. An entity stops firing once it notices that its first record is gone:
-// immediately in this process, and within [staleness.MaxAge] in others.
-func (s *Stream) eraseWithDeadlines(ctx context.Context, keys []string) (erased int, err error) {
-	for _, pause := range []time.Duration{0, 0, staleness.MaxAge} {
-		if err := supervise.Wait(ctx, pause); err != nil {
-			return erased, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
-		}
-		end, _, err := s.reader.End(ctx)
-		if err != nil {
-			return erased, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
-		}
-		n, err := s.eraseOwn(ctx, keys)
-		erased += n
-		if err != nil {
-			return erased, err
-		}
-		s.rt.copies.Invalidate()
-		keys, err = deadlines.PartlyErased(keys, s.reader.Read(ctx, evtlog.Window{After: end}))
-		if err != nil {
-			return erased, fmt.Errorf("cannot verify the erasure from %s: %w", s.name, err)
-		}
-		if len(keys) == 0 {
-			return erased, nil
-		}
-	}
-	return erased, fmt.Errorf("cannot erase all records from %s: the entities of %d keys are still appending events; erase the keys again", s.name, len(keys))
-}
-
 // eraseOwn erases keys in the stream and its groups, but not in its dead-letter stream.
 func (s *Stream) eraseOwn(ctx context.Context, keys []string) (int, error) {
 	defer s.activity.Touch() // a catch-up stream may need refilling
-	n, err := s.tiers().Erase(ctx, keys, s.archiveNow)
+	n, err := s.tiers().Erase(ctx, keys)
 	if err != nil {
 		return n, fmt.Errorf("cannot erase records from %s: %w", s.name, err)
 	}

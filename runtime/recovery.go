@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/actors/recovery"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
@@ -27,6 +28,7 @@ func (s *Stream) newRecoverer(source *Stream) *recovery.Recoverer {
 		return recovery.New(cfg)
 	}
 	cfg.Archive, cfg.Snapshots = s.archive, s.positions
+	cfg.PurgeRevived = lifecycle.Stream{Redis: s.redis}.PurgeRevived
 	if s.rt.inProcess() {
 		cfg.ExcludeWriter = s.rt.host.ArchiveFirst().Lock
 	}

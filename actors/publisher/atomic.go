@@ -126,6 +126,8 @@ func (c *atomicCall) handleReply(ctx context.Context) (done bool, err error) {
 		err = rejectedError(stream, fmt.Errorf("%w: %.100q belongs to record %s; retry with identical records, or use a new idempotency key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, c.reply.ID))
 	case redislog.Conflict:
 		err = &evtlog.ConflictError{Stream: stream, Key: a.Key, Expected: *a.IfLast, Last: c.reply.ID}
+	case redislog.NewTombstones:
+		err = rejectedError(stream, redislog.ErrNewTombstones)
 	case redislog.Partial:
 		err = &evtlog.UncertainError{Stream: stream, ID: a.Records[len(a.Records)-1].ID, Err: errPartial}
 	case redislog.Recovering:

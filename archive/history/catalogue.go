@@ -186,6 +186,7 @@ func (a *Archive) put(ctx context.Context, s openSegment, records []evtlog.Recor
 }
 
 // Streams returns the sorted names of all streams in the bucket. It costs up to one listing per stream.
+// The names include results of [evtlog.StreamName.Tombstones].
 func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err error) {
 	for after, more := "", true; more; {
 		objects, err := a.store.List(ctx, "", after, a.listingSize())

@@ -13,15 +13,15 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Erase permanently removes the archived records with the given keys, and returns how many it
-// removed. It does not remove records from Redis, so applications should call runtime.Stream.Erase,
-// which does both.
+// Erase permanently removes the archived records with the given keys up to the ID through, and returns
+// how many it removed. It neither stores tombstones nor removes records from Redis, so applications should
+// call runtime.Stream.Erase.
 //
-// Erase moves all of the stream's archived records to the bucket, and then rewrites the objects
-// that contain the keys. Without keys, it only uploads. It fails if an object that may contain a
-// key is missing, or if the bucket is empty although the stream has been uploaded before. After an
-// error, call Erase again to finish the erasure.
-func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (erased int, err error) {
+// Unless the records up to through have already left the underlying archive, Erase first moves all of
+// the stream's archived records to the bucket. It then rewrites the objects that contain the keys. Without
+// keys, it only uploads. It fails if an object that may contain a key is missing, or if the bucket is empty
+// although the stream has been uploaded before. After an error, call Erase again to finish the erasure.
+func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, through evtid.ID, keys ...string) (erased int, err error) {
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
 		return 0, err
@@ -29,24 +29,20 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 	if err := a.checkNotEmpty(ctx, stream); err != nil {
 		return 0, a.wrap(err)
 	}
-	q := segment.Query{Keys: map[string]bool{}}
+	q := segment.Query{To: evtid.Earlier(through, w), Keys: map[string]bool{}}
 	var spans []archive.Span
 	for _, key := range keys {
-		found, err := tier.AllSpans(ctx, a, stream, archive.Range{Key: key, AtLeast: w})
+		if q.Keys[key] || q.To.IsZero() {
+			continue
+		}
+		found, err := tier.AllSpans(ctx, a, stream, archive.Range{To: q.To, Key: key, AtLeast: w})
 		if err != nil {
 			return 0, err
 		}
-		if len(found) > 0 {
-			// Drop everything up to the watermark, because an archive file frees only whole blocks,
-			// and only the watermark is known to end a block.
-			q.To = w
-			q.Keys[key] = true
-			spans = append(spans, found...)
-		}
+		q.Keys[key] = true
+		spans = append(spans, found...)
 	}
-	// Upload even if no key was found. Expired records are not indexed, but may still need to be
-	// purged from the bucket.
-	if err := a.uploadAndDrop(ctx, stream, w, q.To); err != nil {
+	if err := a.prepareErasure(ctx, stream, w, q.To, len(spans) > 0); err != nil {
 		return 0, a.wrap(err)
 	}
 	defer a.usages.Delete(stream)
@@ -58,11 +54,33 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 	if err != nil {
 		return erased, a.wrap(err)
 	}
-	through := map[string]evtid.ID{}
+	forgotten := map[string]evtid.ID{}
 	for key := range q.Keys {
-		through[key] = w
+		forgotten[key] = q.To
 	}
-	return erased, a.Forget(ctx, stream, through)
+	return erased, a.Forget(ctx, stream, forgotten)
+}
+
+// prepareErasure brings the bucket up to date as far as an erasure up to the ID through needs it. w is the
+// watermark, and found is true if the key index lists records to erase.
+func (a *Archive) prepareErasure(ctx context.Context, stream evtlog.StreamName, w, through evtid.ID, found bool) error {
+	f, err := a.Floor(ctx, stream)
+	if err != nil {
+		return err
+	}
+	mayBeLocal := f.Dropped.Less(through)
+	switch {
+	case mayBeLocal && found:
+		// An archive file frees only whole blocks, and only the watermark is known to end a block.
+		err = a.uploadAndDrop(ctx, stream, w, w)
+	case !found || !f.Deleted.IsZero():
+		// Expired records are not indexed, but may still need to be purged from the bucket.
+		err = a.uploadAndDrop(ctx, stream, w, evtid.ID{})
+	}
+	if err != nil {
+		return err
+	}
+	return a.uploadTombstones(ctx, stream) // so that a restore can finish an interrupted erasure
 }
 
 // checkNotEmpty protects against a misconfigured bucket, where an erasure would appear to succeed

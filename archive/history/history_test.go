@@ -230,7 +230,7 @@ func TestConcurrentUploadsAndErasuresLoseNothing(t *testing.T) {
 		for range 3 {
 			group.Go(func() { check(w.newArchive(w.local).Upload(w.ctx, stream)) })
 		}
-		must(w.Erase(w.ctx, stream, "k3"))
+		must(w.Erase(w.ctx, stream, evtid.Max, "k3"))
 		w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
 		w.checkAll()
 		group.Wait()
@@ -273,7 +273,7 @@ func TestOperationsResumeAfterCrashAtEachWrite(t *testing.T) {
 	w.forget(func(r evtlog.Record) bool { return !id(120).Less(r.ID) })
 	repeat(func(a *Archive) error { return a.Upload(w.ctx, stream) })
 	w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" || r.Key() == "k12" }) // also the newest record
-	repeat(func(a *Archive) error { _, err := a.Erase(w.ctx, stream, "k3", "k12"); return err })
+	repeat(func(a *Archive) error { _, err := a.Erase(w.ctx, stream, evtid.Max, "k3", "k12"); return err })
 	w.restore()
 	if f, u := w.floor(), must(w.Usage(w.ctx, stream)); f.Deleted != id(120) || len(f.Lost) > 0 || u.Objects != 3 || u.Oldest != id(121) || u.Last != id(220) {
 		t.Fatalf("floor %+v, usage %+v", f, u)
@@ -404,7 +404,7 @@ func TestDirectoryBucketSupportsLongStreamNames(t *testing.T) {
 	check(name.Check())
 	a := must(New(archivetest.NewMemory(), Config{Bucket: dir}))
 	must(a.Append(ctx, name, evtid.ID{}, []evtlog.Record{{ID: id(1), Fields: event(1)}, {ID: id(2), Fields: event(2)}}))
-	if n, err := a.Erase(ctx, name, "k1"); n != 1 || err != nil {
+	if n, err := a.Erase(ctx, name, evtid.Max, "k1"); n != 1 || err != nil {
 		t.Fatalf("erased %d, %v", n, err)
 	}
 	a = must(New(archivetest.NewMemory(), Config{Bucket: dir}))
@@ -463,7 +463,7 @@ func TestSecondArchiveCannotModifyObjects(t *testing.T) {
 			objects, dropped := must(w.listAll(w.ctx, stream)), second.floor().Dropped
 
 			w.wantError(second.Upload(w.ctx, stream), "belongs to a different archive")
-			_, err := second.Erase(w.ctx, stream, "k3")
+			_, err := second.Erase(w.ctx, stream, evtid.Max, "k3")
 			w.wantError(err, "belongs to a different archive")
 			if !slices.Equal(objects, must(w.listAll(w.ctx, stream))) || second.floor().Dropped != dropped {
 				t.Fatal("objects have changed, or records were dropped")
@@ -482,7 +482,7 @@ func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
 	check(w.uploadAndDrop(w.ctx, stream, id(120), evtid.ID{}))
 	wrong := must(New(w.local, Config{Bucket: t.TempDir()}))
 	for _, keys := range [][]string{{"k3"}, nil} { // a deletion checks its bucket without keys
-		_, err := wrong.Erase(w.ctx, stream, keys...)
+		_, err := wrong.Erase(w.ctx, stream, evtid.Max, keys...)
 		w.wantError(err, "specify the bucket that your programs use")
 	}
 	if len(must(wrong.listAll(w.ctx, stream))) > 0 || !w.floor().Dropped.IsZero() {
@@ -491,7 +491,7 @@ func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
 	w.checkAll()
 
 	check(wrong.Upload(w.ctx, stream)) // the application has switched to this bucket
-	if must(wrong.Erase(w.ctx, stream, "k3")) == 0 {
+	if must(wrong.Erase(w.ctx, stream, evtid.Max, "k3")) == 0 {
 		t.Error("nothing was erased")
 	}
 }
@@ -507,7 +507,7 @@ func TestCompactRemovesErasedRecordThatSharedABlock(t *testing.T) {
 		return bytes.Contains(append(log, must(os.ReadFile(path))...), []byte(`{"n":1}`))
 	}
 	before := inFile()
-	must(w.Erase(w.ctx, stream, "k1"))
+	must(w.Erase(w.ctx, stream, evtid.Max, "k1"))
 	check(file.Compact(w.ctx, io.Discard))
 	if after := inFile(); !before || after {
 		t.Fatalf("the file has the record before: %t, afterwards: %t", before, after)

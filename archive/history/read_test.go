@@ -160,7 +160,7 @@ func TestCachesReflectChangesByAnotherProcess(t *testing.T) {
 	}
 	same()
 	other := w.newArchive(w.local)
-	must(other.Erase(w.ctx, stream, "k3"))
+	must(other.Erase(w.ctx, stream, evtid.Max, "k3"))
 	w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
 	same()
 	check(other.Drop(w.ctx, stream, archive.Floor{Deleted: id(60)}))
@@ -196,7 +196,7 @@ func TestErasureDuringReadByKeyCausesNoDuplicates(t *testing.T) {
 		for rec, err := range w.Read(w.ctx, stream, r) {
 			got = append(got, must(rec, err))
 			if len(got) == 6 {
-				must(w.newArchive(w.local).Erase(w.ctx, stream, map[bool]string{false: "k1", true: "k2"}[reverse]))
+				must(w.newArchive(w.local).Erase(w.ctx, stream, evtid.Max, map[bool]string{false: "k1", true: "k2"}[reverse]))
 			}
 		}
 		w.compare(r, got, nil)

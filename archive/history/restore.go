@@ -17,13 +17,20 @@ import (
 // Restore recovers a stream from the bucket after the underlying archive was lost, and returns the
 // number of records in the bucket. The records stay in the bucket. Restore reads each object once,
 // to verify it and to rebuild the key index, and makes the new archive continue where the bucket
-// ends. It is safe to call again, even while the archive is in use.
+// ends. It also restores the tombstones of erased keys. It is safe to call again, even while
+// the archive is in use.
 //
 // The archive takes ownership of the objects and deletes them when they expire, so never restore
 // from a bucket that another running archive uses. The range of a missing object is added to
 // [archive.Floor.Lost], and reads report it as a gap. If Redis still contains the stream, call
 // runtime.Admin.Reconcile next.
 func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (records int, err error) {
+	if err := a.restoreTombstones(ctx, stream.Owner().Tombstones()); err != nil {
+		return 0, a.wrap(err)
+	}
+	if stream.IsTombstones() {
+		return 0, nil
+	}
 	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
 		list, err := a.listAll(ctx, stream)
 		if err != nil {

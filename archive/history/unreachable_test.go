@@ -182,9 +182,9 @@ func TestEraseAcceptsAStoredGap(t *testing.T) {
 	w.add(1, 160)
 	check(w.Upload(w.ctx, stream))
 	check(w.store.Delete(w.ctx, must(w.list(w.ctx, stream, id(75), 1))[0].Name))
-	if _, err := w.Erase(w.ctx, stream, "k3"); !errors.Is(err, evtlog.ErrUnreachable) {
+	if _, err := w.Erase(w.ctx, stream, evtid.Max, "k3"); !errors.Is(err, evtlog.ErrUnreachable) {
 		t.Fatalf("without an object: %v", err)
 	}
 	must(w.Restore(w.ctx, stream))
-	must(w.Erase(w.ctx, stream, "k3"))
+	must(w.Erase(w.ctx, stream, evtid.Max, "k3"))
 }

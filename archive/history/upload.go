@@ -31,7 +31,10 @@ func (a *Archive) Upload(ctx context.Context, stream evtlog.StreamName) error {
 	if err != nil {
 		return err
 	}
-	return a.wrap(a.uploadAndDrop(ctx, stream, w, old))
+	if err := a.uploadAndDrop(ctx, stream, w, old); err != nil {
+		return a.wrap(err)
+	}
+	return a.wrap(a.uploadTombstones(ctx, stream))
 }
 
 // uploadAndDrop uploads the records up to the watermark w, purges deleted records from the bucket,

@@ -245,7 +245,7 @@ func TestIdempotencyKeysAreRestoredFromEachKindOfArchive(t *testing.T) {
 			store, err := history.New(hot, history.Config{Bucket: t.TempDir()})
 			check(t, err)
 			return store, func() archive.Archive {
-				_, err := store.Erase(wait.Context(t), name) // an erasure without keys only uploads to the bucket
+				_, err := store.Erase(wait.Context(t), name, evtid.Max) // an erasure without keys only uploads to the bucket
 				check(t, err)
 				w, err := hot.Watermark(wait.Context(t), name)
 				check(t, err)

@@ -60,7 +60,7 @@ func (c archiveAhead) open(t *testing.T) *runtime.Stream {
 		check(t, err)
 	}
 	if c.erased != "" {
-		_, err := store.Erase(ctx, name, c.erased)
+		_, err := store.Erase(ctx, name, evtid.Max, c.erased)
 		check(t, err)
 	}
 	if c.expired > 0 {

@@ -740,15 +740,15 @@ type beforeErase struct {
 	call func()
 }
 
-func (a *beforeErase) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error) {
+func (a *beforeErase) Erase(ctx context.Context, stream evtlog.StreamName, through evtlog.ID, keys ...string) (int, error) {
 	if !stream.IsDead() {
 		a.call()
 	}
-	return a.Archive.Erase(ctx, stream, keys...)
+	return a.Archive.Erase(ctx, stream, through, keys...)
 }
 
-// The record arrives after Redis was trimmed, and is archived in time to be erased there.
-func TestRecordThatIsErasedInTheArchiveLeavesRedis(t *testing.T) {
+// All tiers must agree on which records the erasure covers.
+func TestARecordThatFollowsTheTombstoneIsKept(t *testing.T) {
 	t.Parallel()
 	ctx, store := wait.Context(t), &beforeErase{Archive: withBucket(t).(*history.Archive)}
 	p := serve(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})
@@ -757,7 +757,7 @@ func TestRecordThatIsErasedInTheArchiveLeavesRedis(t *testing.T) {
 	n, err := p.Erase(ctx, "ada")
 	check(t, err)
 	last, err := p.Key("ada").Last(ctx)
-	if n != 2 || err != nil || !last.IsZero() {
-		t.Errorf("%d records are erased, and the last one of the key is %q, %v; want 2 and none", n, last, err)
+	if n != 1 || err != nil || last.IsZero() {
+		t.Errorf("%d records are erased, and the last one of the key is %q, %v; want 1 and the new record", n, last, err)
 	}
 }

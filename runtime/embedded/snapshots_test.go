@@ -46,13 +46,13 @@ func (a *watchedArchive) Read(ctx context.Context, stream evtlog.StreamName, r a
 	}
 }
 
-func (a *watchedArchive) Erase(ctx context.Context, name evtlog.StreamName, keys ...string) (int, error) {
+func (a *watchedArchive) Erase(ctx context.Context, name evtlog.StreamName, through evtlog.ID, keys ...string) (int, error) {
 	if a.beforeErase != nil && name == stream {
 		if err := a.beforeErase(); err != nil {
 			return 0, err
 		}
 	}
-	return a.Archive.Erase(ctx, name, keys...)
+	return a.Archive.Erase(ctx, name, through, keys...)
 }
 
 // counters is a program whose entities add up their events.

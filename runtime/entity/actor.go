@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // This file contains the actor that serves one key. The actor works in turns. In each turn it takes
@@ -102,6 +103,20 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 	if err := h.settleAppends(t.ctx, t.calls); err != nil {
 		return err
 	}
+	for {
+		err := e.runCommands(t)
+		if !errors.Is(err, redislog.ErrNewTombstones) {
+			return err
+		}
+		h.loadedThrough = evtlog.ID{}
+		h.lookups = nil
+		t.forgetDraftErrors()
+	}
+}
+
+// runCommands is the part of serve that starts again when an erasure begins.
+func (e *entity[S, E]) runCommands(t *turn[S, E]) error {
+	h := e.history
 	fresh, err := h.prepare(t.ctx)
 	if err != nil {
 		return err
@@ -123,11 +138,16 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 			readsWithoutProgress++
 		}
 		fresh = true
-		for _, c := range t.calls {
-			c.draftErr = nil // the stale state may have caused the error, so run the command again
-		}
+		t.forgetDraftErrors()
 	}
 	return errNoProgress
+}
+
+// forgetDraftErrors lets the commands run again, because a stale state may have caused their errors.
+func (t *turn[S, E]) forgetDraftErrors() {
+	for _, c := range t.calls {
+		c.draftErr = nil
+	}
 }
 
 // attempt builds one draft, validates it against the log, and answers its calls. fresh is true if
@@ -179,6 +199,10 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) error {
 		e.queues.endWrite(t)
 		return errStale
 	}
+	if errors.Is(err, redislog.ErrNewTombstones) {
+		e.queues.endWrite(t)
+		return err
+	}
 	if err != nil {
 		e.answerUncertain(d, err)
 		return err
@@ -212,6 +236,9 @@ func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) error {
 		if last != h.last {
 			return errStale
 		}
+	}
+	if err := h.confirmTombstone(t.ctx); err != nil {
+		return err
 	}
 	return h.waitCommitted(t.ctx)
 }

@@ -1,10 +1,8 @@
 package entity_test
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -16,8 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -191,45 +187,6 @@ func TestASnapshotInFlightDoesNotOutliveItsRecords(t *testing.T) {
 			t.Errorf("a snapshot has outlived the %s", c.name)
 		}
 	}
-}
-
-// interruptedErasure calls during after the records have been erased from Redis, and before they
-// are erased from the archive.
-type interruptedErasure struct {
-	*history.Archive
-	during func()
-}
-
-func (e *interruptedErasure) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error) {
-	if stream == streamName {
-		e.during()
-	}
-	return e.Archive.Erase(ctx, stream, keys...)
-}
-
-// The state's last record survives this erasure, so only the check of the first record can detect
-// the erasure.
-func TestACallDuringAnErasureKeepsNoErasedEvents(t *testing.T) {
-	t.Parallel()
-	store := &interruptedErasure{Archive: withBucket(t).(*history.Archive)}
-	srv, a, b := twoProcesses(t, runtime.StreamConfig{Archive: store, Durability: runtime.Batch(10_000)}, withSnapshots)
-	a.fill("ada", snapshotEvery-1)
-	store.during = func() {
-		a.do("ada", deposit(1))
-		b.wantBalance("ada", snapshotEvery)
-	}
-	a.erase("ada")
-	forgotten := func(p *process) bool {
-		state, _, err := p.State(t.Context(), "ada")
-		return errors.Is(err, evtlog.ErrGap) || err == nil && state.Balance == 0 // or the archiver was fast, and all is erased
-	}
-	if !forgotten(a) || hasSnapshot(srv, "ada") {
-		t.Error("the process that has erased the key still has its state")
-	}
-	wait.For(t, "the other process", func() bool { return forgotten(b) })
-	store.during = func() {}
-	a.erase("ada")
-	b.wantBalance("ada", 0)
 }
 
 func TestAnErasureRemovesASnapshotFromTheFilesOfADirectory(t *testing.T) {

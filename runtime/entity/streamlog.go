@@ -25,8 +25,9 @@ func newStreamLog(s *entitylog.Parts) entitylog.Log {
 // streamLog implements [entitylog.Log], which documents its methods.
 type streamLog struct {
 	snapshotStorage
-	stream   *entitylog.Parts
-	removals atomic.Pointer[cachedRemovals]
+	stream     *entitylog.Parts
+	removals   atomic.Pointer[cachedRemovals]
+	tombstones atomic.Pointer[openTombstones]
 	// reading is a cancellable lock that lets only one entity at a time refresh removals.
 	reading chan struct{}
 	// uncertain counts the appends with an uncertain outcome, of which the first settled have ended.
@@ -50,7 +51,13 @@ func (l *streamLog) ReplayCheck() func(error) { return l.stream.ReplayCheck }
 
 func (l *streamLog) Append(ctx context.Context, key string, last entitylog.LastRecord, records []evtlog.Record) error {
 	a := &redislog.AtomicRequest{Precondition: evtlog.Precondition{IfLast: &last.ID}, Key: key, ReadThrough: last.ReadThrough, Records: records}
+	if l.stream.Archive != nil && last.ID != evtid.Max { // SettleAppends expects a conflict
+		a.IfTombstones = &last.Tombstones
+	}
 	_, _, err := l.stream.Runtime.AppendAtomic(ctx, a)
+	if errors.Is(err, redislog.ErrNewTombstones) {
+		l.removals.Store(nil)
+	}
 	if _, ok := errors.AsType[*evtlog.UncertainError](err); ok {
 		l.uncertain.Add(1)
 	}
@@ -148,7 +155,11 @@ func (l *streamLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	if err != nil {
 		return entitylog.Removals{}, err
 	}
-	removals := entitylog.Removals{Erasures: erasures, Through: through}
+	tombstones, err := l.tombstoneVersion(ctx) // after erasures, so that an outdated version implies an outdated count
+	if err != nil {
+		return entitylog.Removals{}, err
+	}
+	removals := entitylog.Removals{Erasures: erasures, Tombstones: tombstones, Through: through}
 	l.removals.Store(&cachedRemovals{removals, token.Renewed()})
 	return removals, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/internal/storage/tombstone"
 )
 
 // View is a read model, such as a leaderboard: a value of type V that is built in memory from the events
@@ -36,6 +37,8 @@ type projection[V any] struct {
 	first, last evtlog.ID
 	// checked describes the log when those records were last known to exist.
 	checked logStatus
+	// halfErased selects the records to skip, because a part of their key's records may be missing.
+	halfErased tombstone.Set
 }
 
 // logStatus contains the facts that reveal whether a projection is outdated.
@@ -152,6 +155,13 @@ func (v *View[V]) replay(ctx context.Context, p *projection[V], end evtlog.ID) e
 	if p.last == end {
 		return nil
 	}
+	if p.last.IsZero() && !p.checked.removals.Tombstones.IsZero() {
+		halfErased, err := v.log.HalfErased(ctx)
+		if err != nil {
+			return err
+		}
+		p.halfErased = halfErased
+	}
 	foundLast := p.last.IsZero()
 	for r, err := range v.records(ctx, p.last.Prev(), end) {
 		if err != nil {
@@ -163,6 +173,9 @@ func (v *View[V]) replay(ctx context.Context, p *projection[V], end evtlog.ID) e
 		}
 		if !foundLast {
 			break
+		}
+		if p.halfErased.Covers(r) {
+			continue
 		}
 		if err := v.apply(&p.value, r); err != nil {
 			return err

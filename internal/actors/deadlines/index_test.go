@@ -241,18 +241,3 @@ func TestAnIncompleteCheckpointIsIgnored(t *testing.T) {
 		}
 	}
 }
-
-func TestPartlyErasedSparesNewAndUnrelatedKeys(t *testing.T) {
-	mark := Mark{At: 1}.Field()
-	keys, err := PartlyErased([]string{"fired", "new", "plain"}, func(yield func(evtlog.Record, error) bool) {
-		yield(record(1, "fired", seq("7"), mark), nil)
-		yield(record(2, "fired", seq("8"), mark), nil)
-		yield(record(3, "new", seq("1")), nil)
-		yield(record(4, "new", seq("2"), mark), nil)
-		yield(record(5, "plain", mark), nil)
-		yield(record(6, "other", seq("7"), mark), nil)
-	})
-	if err != nil || !slices.Equal(keys, []string{"fired"}) {
-		t.Errorf("the keys are %q, %v", keys, err)
-	}
-}

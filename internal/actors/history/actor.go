@@ -1,5 +1,6 @@
 // Package history implements the actor "history", which decides when a stream's old records expire and
 // when its archived records are uploaded. Packages lifecycle and archive/history do that work.
+// The actor also finishes the erasures that a crash has interrupted.
 //
 // The actor runs a cycle when it starts, when the stream's first records are archived, and then
 // periodically. It is separate from the archiver, so that a slow bucket does not delay archiving.
@@ -100,6 +101,9 @@ func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
 		failure := errors.Join(undecided, s.Expire(ctx, cutoff), s.Upload(ctx))
 		if failure != nil && err == nil {
 			err = fmt.Errorf("the archive of %s will keep growing: %w", s.Redis.Stream(), failure)
+		}
+		if unfinished := s.FinishErasures(ctx); err == nil {
+			err = unfinished
 		}
 	}
 	if err != nil {

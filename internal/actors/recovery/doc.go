@@ -34,7 +34,7 @@
 // and the settings are the right ones, and changes nothing if they are not. It then begins a new epoch,
 // unless the stream is ready and keeps its settings, and compares the records in (P, W] between Redis
 // and the archive. If the records match, as after a harmless restart, nothing is discarded. Otherwise
-// Redis is rolled back. [Plan] lists the steps.
+// Redis is rolled back, and so is a Redis that has missed an erasure. [Plan] lists the steps.
 //
 // Any process with the archive may run recovery. A lease keeps processes from interrupting each
 // other's recoveries. Correctness does not depend on the lease: each write is conditional on the epoch,

@@ -28,6 +28,11 @@ func (p *procedure) restoreKeys(ctx context.Context, span redislog.Span) error {
 		w.backlogs, _ = w.covering(p.firstWithKey) // finish stores this backlog
 	}
 	span = w.open(span)
+	if span.After.Less(p.tombstones.Newest) {
+		if err := p.log.IdempotencyKeys().Restore(ctx, p.state, p.tombstones.ErasedAppends(ctx, span.After, span.To), w.remaining); err != nil {
+			return err
+		}
+	}
 	floor := p.archived.floor
 	if evtid.Later(span.After, floor.Deleted).Less(floor.Dropped) {
 		if err := p.log.IdempotencyKeys().SetMissing(ctx, p.state, floor.Dropped); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/internal/storage/tombstone"
 )
 
 // errTryAgain ends an attempt if another process is recovering the stream, or if Redis has changed
@@ -58,8 +59,9 @@ type procedure struct {
 	// found is the phase in which the attempt found the stream.
 	found redislog.Phase
 	// state contains the epoch and the published watermark on which each write is conditional.
-	state    redislog.State
-	archived archiveState
+	state      redislog.State
+	archived   archiveState
+	tombstones *tombstone.Log
 	// settings are those that the stream has after the recovery.
 	settings redislog.Settings
 	// firstWithKey is the oldest unpublished record with an idempotency key that both Redis and the archive
@@ -119,7 +121,7 @@ func (p *procedure) begin(ctx context.Context) (err error) {
 	if !found.Ready() {
 		p.reportStart(found.Phase)
 	}
-	return nil
+	return p.openTombstones(ctx)
 }
 
 func (p *procedure) perform(ctx context.Context, step Step) error {
@@ -147,7 +149,7 @@ func (p *procedure) unpublished() redislog.Span {
 // compare reports whether Redis and the archive contain the same unpublished records. It reads
 // nothing if Redis is already known to have diverged.
 func (p *procedure) compare(ctx context.Context) (matches bool, err error) {
-	if p.state.Phase == redislog.Diverged {
+	if p.state.Phase == redislog.Diverged || p.hasMissedErasure() {
 		return false, nil
 	}
 	if p.archived.isBlank() && p.state.Trimmed.Less(p.archived.watermark) { // an old copy of Redis has revived a deleted stream
@@ -200,6 +202,9 @@ func (p *procedure) diverge(ctx context.Context) error {
 }
 
 func (p *procedure) finish(ctx context.Context) error {
+	if err := p.applyTombstones(ctx); err != nil {
+		return err
+	}
 	if p.archived.Settings.Window < p.settings.Window { // Redis has only the keys of the shorter window
 		if err := p.restoreKeys(ctx, redislog.Span{To: p.state.Published}); err != nil {
 			return err

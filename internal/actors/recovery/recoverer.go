@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/lease"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tombstone"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -63,6 +64,8 @@ type Config struct {
 	// ExcludeWriter, if not nil, pauses a writer that appends to the archive before Redis. In the middle of such an
 	// append, Redis would seem to have lost records.
 	ExcludeWriter func(context.Context, evtlog.StreamName) (resume func(), err error)
+	// PurgeRevived is the method of lifecycle.Stream with that name. It is required if the stream has tombstones.
+	PurgeRevived func(context.Context, redislog.State, tombstone.Set) error
 
 	// Dead returns the Recoverer of this stream's dead-letter stream. For a dead-letter stream, Source is
 	// the Recoverer of the original stream. Both may be nil. A dead-letter stream has no epoch until its

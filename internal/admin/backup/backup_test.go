@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/storage/filestore"
@@ -79,7 +80,7 @@ func (d testDir) add(first int, keys ...string) {
 
 func (d testDir) erase(key string) {
 	d.t.Helper()
-	_, err := d.Erase(d.t.Context(), orders, key)
+	_, err := d.Erase(d.t.Context(), orders, evtid.Max, key)
 	check(d.t, err)
 }
 
@@ -159,7 +160,7 @@ func TestABackupHasNoBytesOfRemovedRecords(t *testing.T) {
 			d := open(t, t.TempDir())
 			d.add(1, "ada@example.com", "bob")
 			d.add(3, "bob", "ada@example.com", "")
-			_, err := d.Erase(t.Context(), orders) // only uploads
+			_, err := d.Erase(t.Context(), orders, evtid.Max) // only uploads
 			check(t, err)
 			c.remove(d)
 			d.add(6, "bob")

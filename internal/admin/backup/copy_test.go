@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/s3"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -105,7 +106,7 @@ func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	}
 	tiered, err := history.New(dst.Archive, history.Config{Bucket: remote.URL, S3: s3.Open})
 	check(t, err)
-	if n, err := tiered.Erase(ctx, orders, "bob"); n != 4 || err != nil {
+	if n, err := tiered.Erase(ctx, orders, evtid.Max, "bob"); n != 4 || err != nil {
 		t.Errorf("the copy does not continue its bucket: %d erased, %v", n, err)
 	}
 }
@@ -354,7 +355,7 @@ func TestBucketThatLacksTheNewestRecordWithoutProofIsRejected(t *testing.T) {
 			saved, lost := savedAndLost(t)
 			diverge(saved, lost)
 			lost.add(21, "joe")
-			_, err := lost.Erase(t.Context(), orders) // without keys, Erase only uploads
+			_, err := lost.Erase(t.Context(), orders, evtid.Max) // without keys, Erase only uploads
 			check(t, err)
 			for _, dst := range []backup.Store{lost.store(), {Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}} {
 				_, err := backup.Plan(t.Context(), dst, saved.store(), orders)

@@ -66,7 +66,7 @@ func TestEraseContinuesAnInterruptedFirstUpload(t *testing.T) {
 		check(t, d.File().Drop(t.Context(), "a/b", archive.Floor{Owner: 7})) // the first step of an upload
 	}))
 	check(t, use(t, dir, Options{Purpose: Command}, func(d *Directory) {
-		if n, err := d.Archive().Erase(t.Context(), "a/b", "ada"); n != 1 || err != nil {
+		if n, err := d.Archive().Erase(t.Context(), "a/b", evtid.Max, "ada"); n != 1 || err != nil {
 			t.Errorf("%d erased: %v", n, err)
 		}
 	}))

@@ -62,6 +62,9 @@ func (d *decision) acceptAtomic(a *redislog.AtomicRequest, v redislog.Verificati
 }
 
 func (d *decision) check(a *redislog.AtomicRequest, v redislog.Verification) redislog.AtomicReply {
+	if a.IfTombstones != nil && *a.IfTombstones != d.state.Tombstones {
+		return redislog.AtomicReply{Outcome: redislog.NewTombstones}
+	}
 	if a.IdempotencyKey != "" {
 		if !d.state.KeysMissing.IsZero() {
 			return redislog.AtomicReply{Outcome: redislog.Recovering}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/storage/tombstone"
 )
 
 // SeqField is the record field that numbers a key's events from 1, so that a replay can detect
@@ -66,6 +67,13 @@ type Log interface {
 	// Removals reports which records may have been removed. The result is cached for as long as
 	// package staleness allows.
 	Removals(ctx context.Context) (Removals, error)
+	// Tombstone returns the tombstone of a key, which stays valid while [Removals.Tombstones] equals version.
+	// It waits briefly while the key is being erased, and then returns [evtlog.ErrUnavailable].
+	Tombstone(ctx context.Context, key string, version evtlog.ID) (tombstone.Tombstone, error)
+	// ConfirmTombstones returns redislog.ErrNewTombstones if version is no longer current.
+	ConfirmTombstones(ctx context.Context, version evtlog.ID) error
+	// HalfErased returns the tombstones whose records have not all been removed yet. It needs the archive.
+	HalfErased(ctx context.Context) (tombstone.Set, error)
 
 	Snapshots
 }
@@ -77,6 +85,9 @@ type LastRecord struct {
 	// ReadThrough is optional. It is a result of CommittedEnd up to which the caller has just read the key, so
 	// that the append need not search the archive again.
 	ReadThrough evtlog.ID
+	// Tombstones is the version at which the caller has looked up the key's tombstone. If that version is no
+	// longer current, the append fails with redislog.ErrNewTombstones.
+	Tombstones evtlog.ID
 }
 
 // Wake makes an entity fire its overdue deadlines. If the stream has an archive, Wake must wait until the
@@ -127,6 +138,9 @@ type Stats struct {
 type Removals struct {
 	// Erasures is an opaque version that changes at the end of each erasure.
 	Erasures string
+	// Tombstones is a version that changes at the beginning of each erasure. It is zero if no key was ever
+	// erased, or if this process has no archive.
+	Tombstones evtlog.ID
 	// Through is the newest ID that may have been trimmed without an archive.
 	Through evtlog.ID
 }

@@ -32,6 +32,8 @@ type Parts struct {
 	Reader          *logreader.Reader
 	Waiters         *confirmation.Waiters
 	Copies          *staleness.Source
+	// AwaitReadable is the method of recovery.Recoverer with that name.
+	AwaitReadable func(context.Context) (redislog.State, error)
 	// Snapshots is nil if snapshots are stored in Redis.
 	Snapshots *snapshotstore.Store
 
@@ -51,6 +53,11 @@ type Runtime interface {
 	StartScheduler(ctx context.Context, wake Wake, version string, maxActive int) error
 	// AppendAtomic submits an atomic append. With Commit durability, it also waits for the archive.
 	AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error)
+	// RemoveKeys removes all records of each key whose last record still has the given ID, and leaves a tombstone.
+	// It returns those keys. It skips a key until its last record has left the archive for the bucket.
+	// It does not wait for groups, and removes no dead letters.
+	// A concurrent command either keeps its key from being removed, or runs after the removal.
+	RemoveKeys(ctx context.Context, last map[string]evtlog.ID) (removed []string, err error)
 	// OtherStream returns the parts of any stream that is open in the same runtime, or nil.
 	OtherStream(name evtlog.StreamName) *Parts
 }

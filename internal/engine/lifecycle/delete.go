@@ -97,7 +97,7 @@ func (s Stream) delete(ctx context.Context) error {
 	if err := s.Redis.Delete(ctx); err != nil {
 		return err
 	}
-	for _, name := range []evtlog.StreamName{s.name().Deadlines(), s.name().Writers(), s.name(), s.name().Positions()} {
+	for _, name := range []evtlog.StreamName{s.name().Deadlines(), s.name().Writers(), s.name(), s.name().Tombstones(), s.name().Positions()} {
 		if err := s.dropAll(ctx, name); err != nil {
 			return err
 		}

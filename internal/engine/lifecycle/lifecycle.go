@@ -30,6 +30,8 @@ type Recovery interface {
 	Sync(context.Context) (redislog.State, error)
 	Verify(context.Context) error
 	Suspend(context.Context) (resume func(), err error)
+	PublishTombstones(ctx context.Context, in redislog.State, version evtid.ID) error
+	EndedWindows(context.Context) (evtid.ID, error)
 }
 
 // Stream gives access to all storage tiers of one stream.
@@ -40,6 +42,10 @@ type Stream struct {
 	Observer notice.Observer
 	// Snapshots is nil if entity snapshots are stored in Redis.
 	Snapshots *snapshotstore.Store
+	// Flush archives the records that are in Redis, for an erasure.
+	Flush func(context.Context) error
+	// InvalidateCopies keeps this process from serving removed records from memory.
+	InvalidateCopies func()
 }
 
 func (s Stream) name() evtlog.StreamName { return s.Redis.Stream() }

@@ -461,6 +461,8 @@ func (w *workload) recoverStream() {
 			w.log.IdempotencyKeys().Restore(w.ctx, state, only, func(evtid.ID) time.Duration { return time.Hour })
 		}
 	}
+	w.log.Epoch().DeleteRevived(w.ctx, state, pick(w.Rand, nil, nil, []evtid.ID{w.watermark}))
+	w.log.Epoch().PublishTombstones(w.ctx, state, w.watermark, w.watermark)
 	w.log.IdempotencyKeys().SetMissing(w.ctx, state, pick(w.Rand, w.watermark, evtid.ID{}, evtid.ID{}, evtid.ID{}))
 	w.log.Epoch().FinishRecovery(w.ctx, state, w.watermark, redislog.Settings{Archive: pick(w.Rand, "", "a", "a"), Window: time.Hour})
 }

@@ -48,6 +48,8 @@ const (
 	Partial Outcome = "PARTIAL"
 	// Conflict means that IfLast did not match. The actual last ID is [AtomicReply.ID].
 	Conflict Outcome = "CONFLICT"
+	// NewTombstones means that [AtomicRequest.IfTombstones] did not match.
+	NewTombstones Outcome = "TOMBSTONES"
 	// Verify means that the last record may be only in the archive. Read it, and send the append
 	// again with a [Verification].
 	Verify Outcome = "VERIFY"
@@ -67,6 +69,8 @@ type AtomicRequest struct {
 	// record of Key after IfLast. It can avoid the outcome [Verify], which would make the caller search the archive
 	// again. The script uses it only for the first append to a key.
 	ReadThrough evtid.ID
+	// IfTombstones, if not nil, must equal [State.Tombstones]. It requires IfLast.
+	IfTombstones *evtid.ID
 	// Window is how long the idempotency key is remembered.
 	Window time.Duration
 	// Tag is set if the append has an idempotency key.
@@ -174,7 +178,7 @@ func (w *Writer) AppendAtomic(a *AtomicRequest, v Verification, newestAtConnect 
 		c.args.add(w.epoch, paddedEntryID(newestAtConnect))
 	}
 	if a.IfLast != nil {
-		c.args.add("IF", a.Key, w.condition(a, v))
+		c.args.add(a.conditionKeyword(), a.Key, w.condition(a, v))
 	}
 	if a.IdempotencyKey == "" {
 		c.args.add("")
@@ -199,6 +203,14 @@ func (c *atomicCalls) canAdd(a *AtomicRequest) bool {
 		return false
 	}
 	return c.records+len(a.Records) <= maxCallRecords
+}
+
+// conditionKeyword returns the argument of atomic.lua that announces IfLast.
+func (a *AtomicRequest) conditionKeyword() string {
+	if a.IfTombstones == nil {
+		return "IF"
+	}
+	return "IF" + positionOf(*a.IfTombstones)
 }
 
 // condition returns the argument of atomic.lua for IfLast.
@@ -251,7 +263,7 @@ func (w *Writer) ReceiveAtomic(a *AtomicRequest) (AtomicReply, error) {
 	word, detail, _ := strings.Cut(text, " ")
 	reply := AtomicReply{Outcome: Outcome(word), Epoch: w.atomic.current.epoch}
 	switch reply.Outcome {
-	case Written, Behind, Moving, Partial, Recovering:
+	case Written, Behind, Moving, Partial, Recovering, NewTombstones:
 	case Duplicate:
 		var first FirstAppend
 		first, err = parseFirstAppend(detail)

@@ -79,7 +79,10 @@ type State struct {
 	// KeysMissing, if not zero, is the ID up to which idempotency keys still have to be restored from the
 	// bucket. Until then, an append with an idempotency key has the outcome [Recovering].
 	KeysMissing evtid.ID
-	Settings    Settings
+	// Tombstones is the version of the stream's tombstones that entities must have seen. It changes when an
+	// erasure begins. Purged is the newest tombstone whose records have left Redis.
+	Tombstones, Purged evtid.ID
+	Settings           Settings
 }
 
 // Ready reports whether the stream's data in Redis may be used.
@@ -122,8 +125,8 @@ func stateOf(reply any, err error) (State, error) {
 		return State{}, err
 	}
 	var s State
-	var keysMissing, published, trimmed, rolledBack, deleted string
-	err = scan(reply, &keysMissing, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack, &deleted,
+	var tombstones, purged, keysMissing, published, trimmed, rolledBack, deleted string
+	err = scan(reply, &tombstones, &purged, &keysMissing, (*string)(&s.Phase), &s.Epoch, &s.Exists, &published, &trimmed, &rolledBack, &deleted,
 		&s.Settings.Archive, &s.Settings.Commit, (*int64)(&s.Settings.Window))
 	if err != nil {
 		return State{}, err
@@ -135,6 +138,14 @@ func stateOf(reply any, err error) (State, error) {
 		}
 	}
 	s.Trimmed, err = idAtOrBelow(trimmed)
+	if err != nil {
+		return State{}, err
+	}
+	s.Tombstones, err = idAtOrBelow(tombstones)
+	if err != nil {
+		return State{}, err
+	}
+	s.Purged, err = idAtOrBelow(purged)
 	if err != nil {
 		return State{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
 // FirstAppend is what Redis stores under an idempotency key. It describes the append that used the key first.
@@ -30,7 +31,7 @@ func parseFirstAppend(value string) (FirstAppend, error) {
 
 // OutcomeOf returns [Duplicate] or [Mismatch] for a later append with the same idempotency key.
 func (f FirstAppend) OutcomeOf(later *AtomicRequest) Outcome {
-	if f.Digest == later.Tag.Digest {
+	if f.Digest == later.Tag.Digest || f.Digest == wire.ErasedDigest {
 		return Duplicate
 	}
 	return Mismatch

@@ -39,8 +39,8 @@ func (k *IdempotencyKeys) RestartWindow(ctx context.Context, a *AtomicRequest) e
 // keysPerRestore is how many keys one script sets, so that it takes about two milliseconds.
 const keysPerRestore = 500
 
-// Restore restores the idempotency keys that archived records carry. The
-// records must be in ID order. remaining returns the rest of a record's idempotency window.
+// Restore restores the idempotency keys that archived records carry.
+// remaining returns the rest of a record's idempotency window.
 func (k *IdempotencyKeys) Restore(ctx context.Context, in State, records iter.Seq2[evtlog.Record, error], remaining func(evtid.ID) time.Duration) error {
 	keys := []string{k.log.stream.Key()}
 	var args []any

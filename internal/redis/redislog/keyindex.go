@@ -392,6 +392,11 @@ func (x *KeyIndex) DropLastIDs(ctx context.Context) error {
 	return x.log.exec(ctx, "delete the cached last IDs of", command{"UNLINK", LastIDsKey(x.log.stream)}, nil)
 }
 
+// ForgetLastIDs is [KeyIndex.DropLastIDs] for only the given keys, of which there must be at least one.
+func (x *KeyIndex) ForgetLastIDs(ctx context.Context, keys []string) error {
+	return x.log.exec(ctx, "delete the cached last IDs of", command(redis.Args{"HDEL", LastIDsKey(x.log.stream)}.AddFlat(keys)), nil)
+}
+
 // EvictLastIDs deletes the cache of last IDs if Redis uses more than half of its memory limit, so that
 // the cache cannot take the room that records need. It does nothing if the server rejects INFO.
 func (x *KeyIndex) EvictLastIDs(ctx context.Context) error {

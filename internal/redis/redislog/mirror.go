@@ -34,7 +34,7 @@ func (l *Log) Mirror(server LocalServer) *Mirror {
 }
 
 // Read returns the stream's state, and those idempotency keys with the given hashes that have been used. The state
-// contains only the phase, the epoch, Published, KeysMissing and the idempotency window. Read returns
+// contains only the phase, the epoch, Published, KeysMissing, Tombstones and the idempotency window. Read returns
 // [evtlog.ErrRecovering] unless the stream is ready.
 func (m *Mirror) Read(hashes []string) (state State, used map[string]FirstAppend, err error) {
 	used = make(map[string]FirstAppend, len(hashes))
@@ -58,12 +58,12 @@ func (m *Mirror) Read(hashes []string) (state State, used map[string]FirstAppend
 }
 
 func (m *Mirror) readyState(call localCall) (s State, err error) {
-	reply, err := call("HMGET", m.epochKey, "epoch", "server", "phase", "keys_missing", "window")
+	reply, err := call("HMGET", m.epochKey, "epoch", "server", "phase", "keys_missing", "window", "tombstones")
 	if err != nil {
 		return s, err
 	}
-	var server, keysMissing, window string
-	if err := scan(reply, &s.Epoch, &server, (*string)(&s.Phase), &keysMissing, &window); err != nil {
+	var server, keysMissing, window, tombstones string
+	if err := scan(reply, &s.Epoch, &server, (*string)(&s.Phase), &keysMissing, &window, &tombstones); err != nil {
 		return s, err
 	}
 	if s.Epoch == "" || server == "" || !s.Ready() {
@@ -75,6 +75,10 @@ func (m *Mirror) readyState(call localCall) (s State, err error) {
 	}
 	s.Settings.Window = time.Duration(number(window))
 	s.Published = publishedOf(published)
+	s.Tombstones, err = idAtOrBelow(cmp.Or(tombstones, "0-0"))
+	if err != nil {
+		return s, err
+	}
 	s.KeysMissing, err = idAtOrBelow(cmp.Or(keysMissing, "0-0"))
 	return s, err
 }

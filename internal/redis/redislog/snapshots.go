@@ -64,3 +64,12 @@ func (s *Snapshots) Erase(ctx context.Context, keys []string) error {
 	}
 	return s.log.exec(ctx, "erase snapshots of", eval(eraseSnapshotsScript, append(s.hashes(), ErasuresKey(s.log.stream)), fields...), nil)
 }
+
+// EraseAll removes all snapshots of the stream.
+func (s *Snapshots) EraseAll(ctx context.Context) error {
+	cmd := command{"UNLINK"}
+	for _, hash := range s.hashes() {
+		cmd = append(cmd, hash)
+	}
+	return s.log.exec(ctx, "erase snapshots of", cmd, nil)
+}

@@ -25,7 +25,7 @@ type BucketArchive interface {
 	CheckStream(ctx context.Context, stream evtlog.StreamName) error
 	Uploaded(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error)
 	Upload(ctx context.Context, stream evtlog.StreamName) error
-	Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error)
+	Erase(ctx context.Context, stream evtlog.StreamName, through evtid.ID, keys ...string) (int, error)
 	Usage(ctx context.Context, stream evtlog.StreamName) (archive.BucketUsage, error)
 }
 

@@ -56,7 +56,7 @@ func Open(ctx context.Context, a archive.Archive, stream evtlog.StreamName) (*Lo
 		return nil, err
 	}
 	l.salt, _ = newest.Get("salt")
-	err = errors.Join(l.parseID(newest, "newest", &l.Newest), l.parseID(newest, "settled", &l.Settled), l.parseID(newest, "lock", &l.lock))
+	err = errors.Join(parseID(newest, "newest", &l.Newest), parseID(newest, "settled", &l.Settled), parseID(newest, "lock", &l.lock))
 	if err != nil {
 		return nil, err
 	}
@@ -85,14 +85,14 @@ func (l *Log) read(ctx context.Context, r archive.Range) iter.Seq2[evtlog.Record
 }
 
 // parseID raises *into to the ID in a field, if the record has that field.
-func (l *Log) parseID(r evtlog.Record, field string, into *evtid.ID) error {
+func parseID(r evtlog.Record, field string, into *evtid.ID) error {
 	text, found := r.Get(field)
 	if !found {
 		return nil
 	}
 	id, err := evtid.Parse(text)
 	if err != nil {
-		return fmt.Errorf("%w: field %q of record %s in %s: %w", archive.ErrCorrupt, field, r.ID, l.name, err)
+		return fmt.Errorf("%w: field %q of tombstone %s: %w", archive.ErrCorrupt, field, r.ID, err)
 	}
 	*into = evtid.Later(*into, id)
 	return nil
@@ -114,7 +114,7 @@ func (l *Log) Find(ctx context.Context, key string) (t Tombstone, locked bool, e
 		if err != nil {
 			return Tombstone{}, false, err
 		}
-		if err := l.parseID(r, "through", &t.Through); err != nil {
+		if err := parseID(r, "through", &t.Through); err != nil {
 			return Tombstone{}, false, err
 		}
 		t.id, t.At, t.keyHash = r.ID, r.ID.Time(), keyHash
@@ -127,17 +127,13 @@ func (l *Log) Find(ctx context.Context, key string) (t Tombstone, locked bool, e
 
 // After loads the tombstones that were stored after the given version.
 func (l *Log) After(ctx context.Context, version evtid.ID) (Set, error) {
-	s := Set{salt: l.salt, through: map[string]evtid.ID{}}
+	var s Set
 	for r, err := range l.read(ctx, archive.Range{After: version, To: l.Newest}) {
 		if err != nil {
 			return Set{}, err
 		}
-		through := s.through[r.Key()]
-		if err := l.parseID(r, "through", &through); err != nil {
+		if err := s.Add(r); err != nil {
 			return Set{}, err
-		}
-		if !through.IsZero() {
-			s.through[strings.Clone(r.Key())] = through
 		}
 	}
 	return s, nil

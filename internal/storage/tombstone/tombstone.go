@@ -97,6 +97,23 @@ type Set struct {
 	through map[string]evtid.ID
 }
 
+// Add adds a record of the tombstone stream, unless that record is no tombstone.
+func (s *Set) Add(r evtlog.Record) error {
+	through := s.through[r.Key()]
+	if err := parseID(r, "through", &through); err != nil {
+		return err
+	}
+	if through.IsZero() {
+		return nil
+	}
+	if s.through == nil {
+		s.through = map[string]evtid.ID{}
+	}
+	s.salt, _ = r.Get("salt")
+	s.through[strings.Clone(r.Key())] = through
+	return nil
+}
+
 // IsEmpty reports whether the set contains no tombstone.
 func (s Set) IsEmpty() bool { return len(s.through) == 0 }
 

@@ -9,6 +9,7 @@
 --   'DUPLICATE <value>'     the idempotency key already exists, with this value
 --   'CONFLICT <padded ID>'  IfLast did not match this actual last ID
 --   'VERIFY <padded ID>'    the last record may be only in the archive: search up to this ID, and call again
+--   'TOMBSTONES'            an erasure has begun since the caller checked the record key
 --   'BEHIND'                the key index is not complete yet: call again
 --   'RECOVERING'            the idempotency keys have not been restored from the archive yet
 --   'PARTIAL'               a write failed, and the append's earlier records could not be removed
@@ -41,6 +42,7 @@ local newest_at_connect = ARGV[4] -- the newest padded ID that the caller knew w
 --   1. Only with IfLast, three arguments: 'IF', the record key ('' for the whole stream), and the condition.
 --      The condition is the expected padded ID. If the caller has searched the log, as it must after VERIFY,
 --      the same string continues with two more padded IDs: how far it has searched, and the last record found.
+--      An entity adds the version of the tombstones that it has checked to 'IF', as in 'IF0-0'.
 --   2. The value to store under the idempotency key, "<last entry ID> <digest of the records>", or '' if the
 --      append has no idempotency key.
 --   3. The number of records.
@@ -192,9 +194,12 @@ end
 -- The script must not fail after its first write, because the caller would not learn which appends
 -- succeeded.
 local replies, i, last_key, last_word = {}, 5, 7, #ARGV
+local if_current = 'IF' .. state.tombstones
 while i < last_word do
   local key, condition = nil, nil
-  if ARGV[i] == 'IF' then
+  local is_conditional = ARGV[i] == if_current or ARGV[i] == 'IF'
+  local is_outdated = not is_conditional and ARGV[i]:sub(1, 2) == 'IF'
+  if is_conditional or is_outdated then
     key, condition = ARGV[i + 1], ARGV[i + 2]
     i = i + 3
   end
@@ -207,7 +212,8 @@ while i < last_word do
     idempotency_key, known = KEYS[last_key], values[last_key - 6]
   end
   written = 0
-  local _, failure = pcall(append, records, idempotency_key, known, value, key, condition)
+  local _, failure = nil, 'TOMBSTONES'
+  if not is_outdated then _, failure = pcall(append, records, idempotency_key, known, value, key, condition) end
   if failure then
     replies[#replies + 1] = roll_back(failure)
   else

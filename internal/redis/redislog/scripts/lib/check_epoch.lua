@@ -8,12 +8,12 @@
 --   'ready'   the stream must be ready
 --   an epoch  this epoch must be current, in any phase
 local function check_epoch(live, epoch_key, requirement)
-  local epoch, phase, archive, keys_missing = read_epoch(live, epoch_key)
+  local epoch, phase, archive, keys_missing, tombstones = read_epoch(live, epoch_key)
   local is_archived = requirement ~= '' or archive ~= ''
   if requirement == '' or requirement == 'ready' then
     if is_archived and phase ~= 'ready' then return nil end
   elseif requirement ~= epoch then
     return nil
   end
-  return {epoch = epoch, phase = phase, is_archived = is_archived, keys_missing = keys_missing}
+  return {epoch = epoch, phase = phase, is_archived = is_archived, keys_missing = keys_missing, tombstones = tombstones}
 end

@@ -26,10 +26,10 @@ local function has_marker(live)
   return not failure
 end
 
--- read_epoch returns the fields Epoch, Phase, Settings.Archive and KeysMissing of a State, the last as false
--- if it is not set. The epoch is '' unless it was begun on this server, for this Redis key.
+-- read_epoch returns the fields Epoch, Phase, Settings.Archive, KeysMissing and Tombstones of a State. KeysMissing
+-- is false if it is not set. The epoch is '' unless it was begun on this server, for this Redis key.
 local function read_epoch(live, epoch_key)
-  local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive', 'keys_missing')
+  local stored = redis.call('HMGET', epoch_key, 'epoch', 'server', 'phase', 'archive', 'keys_missing', 'tombstones')
   local epoch, phase = stored[1], stored[3]
   if not epoch or not has_marker(live) then
     epoch, phase = '', 'missing'
@@ -37,5 +37,5 @@ local function read_epoch(live, epoch_key)
     epoch = ''
     if phase == 'ready' then phase = 'checking' end
   end
-  return epoch, phase, stored[4] or '', stored[5]
+  return epoch, phase, stored[4] or '', stored[5], stored[6] or '0-0'
 end
