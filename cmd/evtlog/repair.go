@@ -146,9 +146,6 @@ func (a *app) showRepair(r *backup.Repair) error {
 		a.notify("the loss would be permanent; if a backup or your own Redis contains these records, pass it with --from or --redis")
 	case !r.DryRun && len(r.Damaged) > 0:
 		a.notify(`each damaged file was kept as NAME%s*; delete it when you no longer need it, because "evtlog erase" does not remove records from it`, backup.DamagedSuffix)
-		if r.Backup.Archive != nil {
-			a.notify("records that were erased after the backup was taken may have returned; erase those keys again")
-		}
 	}
 	return err
 }
@@ -170,6 +167,9 @@ func (a *app) explainLostWAL(r *backup.Repair, target *archiveFlags) {
 }
 
 func describeHole(h filestore.Hole) string {
+	if h.Stream.IsTombstones() {
+		return fmt.Sprintf("%s: tombstones of erased keys", h.Stream.Owner())
+	}
 	if h.Stream.IsInternal() {
 		return fmt.Sprintf("%s: the group positions and stored settings", h.Stream.Owner())
 	}

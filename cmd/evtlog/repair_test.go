@@ -232,25 +232,20 @@ func TestRepairRebuildsTheKeyIndexOfTheBucket(t *testing.T) {
 	o.run("replay shop/orders --key order-1", true, `"data":1`)
 }
 
-func TestRepairDoesNotSilentlyReviveErasedRecords(t *testing.T) {
+func TestRepairDoesNotReviveErasedRecords(t *testing.T) {
 	t.Parallel()
 	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
 	o := operator{t, []string{"--data", dir}}
 	appendAndUpload(t, dir, 0, 3)
 	o.run("backup --to "+backup, true, "3 records")
 	o.run("erase shop/orders order-1 --yes", true, "1 record")
-	damageFirstObject(t, dir, 20)
-	o.run("archive repair --yes --from "+backup, false, "were erased after")
-	o.run("replay shop/orders", false, "--from BACKUP")
-
-	wantExit(t, exitOK, "1 record", "", "erase", "shop/orders", "order-1", "--yes", "--data", backup)
-	o.run("archive repair --yes --from "+backup, true, "recovered")
-	if ids := o.run("replay shop/orders -o id", true, ""); len(ids) != 2 {
-		t.Errorf("the stream contains %v, want two records", ids)
+	for _, offset := range []int{20, -20} { // a page, and the footer
+		damageFirstObject(t, dir, offset)
+		o.run("archive repair --yes --from "+backup, true, "recovered")
+		if ids := o.run("replay shop/orders -o id", true, ""); len(ids) != 2 {
+			t.Errorf("the stream contains %v, want two records", ids)
+		}
 	}
-
-	damageFirstObject(t, dir, -20) // without the footer, nothing reveals an erasure
-	o.run("archive repair --yes --from "+backup, true, "Erase those keys again")
 }
 
 func TestRepairUsesABackupWhoseNewestRecordWasErased(t *testing.T) {

@@ -331,7 +331,8 @@ func create(ctx context.Context, dir string, fill func(file *filestore.Store, bu
 	return streams, temporary.rename(dir)
 }
 
-// verify reads every record of a new directory, and returns the streams with their counts.
+// verify reads every record of a new directory, and returns the streams with their counts. It also
+// completes the erasures that have overlapped the backup.
 func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archive.Stream, error) {
 	tier.Progress(ctx, "verifying the archive file")
 	if _, err := file.Verify(ctx); err != nil {
@@ -349,11 +350,15 @@ func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archiv
 	if err != nil {
 		return nil, err
 	}
-	tiered, err := Store{Archive: file, Bucket: bucket}.Tiered()
+	store := Store{Archive: file, Bucket: bucket}
+	tiered, err := store.Tiered()
 	if err != nil {
 		return nil, err
 	}
 	for i, s := range streams {
+		if _, err := store.applyTombstones(ctx, s.Name); err != nil {
+			return nil, err
+		}
 		streams[i].Records = 0
 		progress := newRecordProgress(ctx, tiered, s.Name, archive.Range{To: s.Watermark})
 		for _, err := range tier.SkipGaps(ctx, tiered, s.Name, archive.Range{To: s.Watermark}) {

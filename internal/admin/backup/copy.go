@@ -93,10 +93,23 @@ func (c *Copy) Run(ctx context.Context) (records, deadLetters int, err error) {
 	return records, deadLetters, nil
 }
 
-// run copies the missing segments, attaches the target's archive to its bucket, and appends the
+// run copies the tombstones and the records, and returns how many records the target then contains.
+func (c *streamCopy) run(ctx context.Context) (int, error) {
+	if _, err := c.tombstones.copyAll(ctx); err != nil {
+		return 0, fmt.Errorf("cannot copy the tombstones: %w", err)
+	}
+	records, err := c.copyAll(ctx)
+	if err != nil {
+		return 0, err
+	}
+	erased, err := c.dst.applyTombstones(ctx, c.stream)
+	return records - erased, err
+}
+
+// copyAll copies the missing segments, attaches the target's archive to its bucket, and appends the
 // newer records. Where the bucket and the source overlap, the bucket takes precedence, because
 // records may have been erased from it since the backup.
-func (c *streamCopy) run(ctx context.Context) (int, error) {
+func (c *streamCopy) copyAll(ctx context.Context) (int, error) {
 	if err := c.copyObjects(ctx); err != nil {
 		return 0, err
 	}

@@ -97,6 +97,9 @@ func (c cut) extend(ctx context.Context, dst, src Store) error {
 			if err := c.extendRecords(ctx, dst, src, stream); err != nil {
 				return fmt.Errorf("%s: %w", stream, err)
 			}
+			if err := c.extendRecords(ctx, dst, src, stream.Tombstones()); err != nil {
+				return fmt.Errorf("cannot copy the tombstones of %s: %w", stream, err)
+			}
 			if err := c.extendPositions(ctx, dst.Archive, stream.Positions()); err != nil {
 				return fmt.Errorf("cannot copy the group positions of %s: %w", stream, err)
 			}

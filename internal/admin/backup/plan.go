@@ -34,6 +34,8 @@ type streamCopy struct {
 	present, missing []listedSegment
 	// omitsDeleted is true if the target's bucket has deleted the newest record that was compared.
 	omitsDeleted bool
+	// tombstones is the plan for the stream's tombstones, or nil if this is such a plan.
+	tombstones *streamCopy
 }
 
 // planStream compares source and target without writing. It fails unless every record can be
@@ -41,6 +43,12 @@ type streamCopy struct {
 func planStream(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*streamCopy, error) {
 	c := &streamCopy{dst: dst, src: src, stream: stream}
 	var err error
+	if !stream.IsTombstones() {
+		c.tombstones, err = planStream(ctx, dst, src, stream.Tombstones())
+		if err != nil {
+			return nil, fmt.Errorf("cannot copy the tombstones: %w", err)
+		}
+	}
 	// Read the floor before listing the bucket, so that the listing covers all dropped records.
 	c.source, err = src.bounds(ctx, stream)
 	if err != nil {
@@ -165,7 +173,7 @@ func (c *streamCopy) compareWithArchive(ctx context.Context) error {
 	if shared.IsZero() {
 		return nil
 	}
-	targetRecord, err := c.dst.newest(ctx, c.stream, shared)
+	targetRecord, err := c.dst.newest(ctx, c.stream, shared, func(evtlog.Record) bool { return false })
 	if errors.Is(err, evtlog.ErrUnreachable) && c.target.Owner == c.source.Owner {
 		return nil // the bucket is yet to be copied
 	}
@@ -204,7 +212,7 @@ func (c *streamCopy) compareWithBucket(ctx context.Context) error {
 // corresponding source record. If the source record is in an unavailable bucket, equal owners are
 // sufficient. where describes the target in error messages.
 func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, targetRecord evtlog.Record, shared evtid.ID) error {
-	sourceRecord, err := c.src.newest(ctx, c.stream, shared)
+	sourceRecord, err := c.newestInSource(ctx, shared, targetRecord.ID)
 	if errors.Is(err, evtlog.ErrUnreachable) {
 		if owner == c.source.Owner {
 			return nil
@@ -222,15 +230,25 @@ func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, ta
 	return c.checkDeleted(where, sourceRecord.ID)
 }
 
+// newestInSource returns the source's newest record up to the ID to. Above the ID inTarget, it skips the records
+// that have been erased from the target.
+func (c *streamCopy) newestInSource(ctx context.Context, to, inTarget evtid.ID) (evtlog.Record, error) {
+	erased, err := c.dst.tombstonesInBucket(ctx, c.stream)
+	if err != nil {
+		return evtlog.Record{}, err
+	}
+	return c.src.newest(ctx, c.stream, to, func(r evtlog.Record) bool { return inTarget.Less(r.ID) && erased.Covers(r) })
+}
+
 func sameRecord(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a.Fields, b.Fields) }
 
 // checkDeleted accepts that the target lacks a record of the source only if the target's bucket stores
-// a Deleted id that covers the record. An erasure stores no such proof, so it looks the same as a target
-// that was continued from an older backup, and the operator has to choose.
+// a Deleted id that covers the record. Otherwise the target was probably continued from an older
+// backup, and the operator has to choose.
 func (c *streamCopy) checkDeleted(where string, id evtid.ID) error {
 	isSourcesBucket := len(c.present) > 0 && c.present[0].Owner == c.source.Owner
 	if !isSourcesBucket || deletedThrough(c.present, evtid.ID{}).Less(id) {
-		return fmt.Errorf("%w: %s is missing record %s, which was either erased or never stored there", ErrConflict, where, id)
+		return fmt.Errorf("%w: %s is missing record %s, which was never stored there", ErrConflict, where, id)
 	}
 	if c.target.inArchive(id) {
 		return fmt.Errorf("%w: records up to %s were deleted from bucket %s, but not from the target's archive", ErrConflict, id, c.dst.Bucket)

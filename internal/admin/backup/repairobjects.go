@@ -14,8 +14,6 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-var errRevivesErased = errors.New(`the backup contains records that were erased after it was taken; use a newer backup, or first erase the same keys from this one with "evtlog erase STREAM KEY --data BACKUP --yes"`)
-
 // Objects repairs the bucket of an intact archive. No program may use the streams meanwhile. A missing
 // object is an error, because the usual cause is a wrong bucket.
 func (r *Repair) Objects(ctx context.Context, local archive.Archive, streams []archive.Stream) error {
@@ -25,7 +23,7 @@ func (r *Repair) Objects(ctx context.Context, local archive.Archive, streams []a
 	store := Store{Archive: local, Bucket: r.Bucket, S3: r.S3}
 	var errs []error
 	for _, stream := range streams {
-		if stream.Name.IsInternal() {
+		if stream.Name.IsInternal() && !stream.Name.IsTombstones() {
 			continue
 		}
 		tier.Progress(ctx, fmt.Sprintf("verifying the objects of %s", stream.Name))
@@ -110,9 +108,11 @@ func (o *objectRepair) run(ctx context.Context, b bucketReader) error {
 	records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !o.footer.Deleted.Less(r.ID) })
 	slices.SortFunc(records, func(a, b evtlog.Record) int { return a.ID.Compare(b.ID) })
 	records = slices.CompactFunc(records, func(a, b evtlog.Record) bool { return a.ID == b.ID }) // an intact record may also have a copy
-	if isCounted := o.footer.Records > 0; isCounted && len(records) > o.footer.Records {
-		return errRevivesErased
+	erased, err := allTombstones(ctx, o.local, o.stream)
+	if err != nil {
+		return err
 	}
+	records = slices.DeleteFunc(records, erased.Covers) // the backup may be older than an erasure
 	if !o.repair.DryRun {
 		if err := o.store(ctx, b, original, records); err != nil {
 			return err

@@ -131,7 +131,7 @@ func checkSameArchive(ctx context.Context, dst, src Store) error {
 
 // copyEnd copies the records after the target's watermark, or the newest snapshot of an internal stream.
 func (c *streamCopy) copyEnd(ctx context.Context) error {
-	if !c.stream.IsInternal() {
+	if !c.stream.IsInternal() || c.stream.IsTombstones() {
 		_, err := c.copyRecordsAfter(ctx, c.target.watermark)
 		return err
 	}

@@ -80,14 +80,17 @@ func (s Store) bounds(ctx context.Context, stream evtlog.StreamName) (bounds, er
 	return bounds{f, w}, err
 }
 
-// newest returns the newest record at or below an ID, or the zero Record. The error wraps
+// newest returns the newest record at or below an ID that is not skipped, or the zero Record. The error wraps
 // [evtlog.ErrUnreachable] if that record is in a bucket which the store does not have.
-func (s Store) newest(ctx context.Context, stream evtlog.StreamName, to evtid.ID) (evtlog.Record, error) {
+func (s Store) newest(ctx context.Context, stream evtlog.StreamName, to evtid.ID, skip func(evtlog.Record) bool) (evtlog.Record, error) {
 	tiered, err := s.Tiered()
 	if err != nil {
 		return evtlog.Record{}, err
 	}
 	for r, err := range tier.SkipGaps(ctx, tiered, stream, archive.Range{To: to, AtLeast: to, Reverse: true}) {
+		if err == nil && skip(r) {
+			continue
+		}
 		return r, err
 	}
 	return evtlog.Record{}, nil
@@ -234,15 +237,7 @@ func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q se
 		if !s.Prev.Less(q.To) {
 			continue
 		}
-		var records []evtlog.Record
-		err := b.withLatest(ctx, s.Object, func(o archive.Object) error {
-			file, err := b.open(ctx, o)
-			if err != nil {
-				return err
-			}
-			records, err = file.Read(q)
-			return err
-		})
+		records, err := b.read(ctx, s.Object, q)
 		if err != nil {
 			return evtlog.Record{}, err
 		}
@@ -252,6 +247,19 @@ func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q se
 		}
 	}
 	return evtlog.Record{}, nil
+}
+
+// read returns the records of a segment that match q.
+func (b bucketReader) read(ctx context.Context, o archive.Object, q segment.Query) (records []evtlog.Record, err error) {
+	err = b.withLatest(ctx, o, func(o archive.Object) error {
+		file, err := b.open(ctx, o)
+		if err != nil {
+			return err
+		}
+		records, err = file.Read(q)
+		return err
+	})
+	return records, err
 }
 
 // fetch downloads a segment and removes the records up to and including the ID deleted. This is

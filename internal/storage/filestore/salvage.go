@@ -381,7 +381,7 @@ func (s *Salvage) fillHole(stream *archive.Stream, to, newest evtid.ID) error {
 	hole.Recovered = len(records) > 0
 	// Only the newest group positions matter, and the scheduler rebuilds a checkpoint of deadlines.
 	isCurrentPositions := stream.Name == stream.Name.Owner().Positions() && hole.To == newest
-	if !stream.Name.IsInternal() || isCurrentPositions {
+	if !stream.Name.IsInternal() || stream.Name.IsTombstones() || isCurrentPositions {
 		s.Holes = append(s.Holes, hole)
 	}
 	if !hole.Recovered {
@@ -395,7 +395,7 @@ func (s *Salvage) fillHole(stream *archive.Stream, to, newest evtid.ID) error {
 func (s *Salvage) lose(stream *archive.Stream, to evtid.ID) error {
 	after := stream.Watermark
 	stream.Watermark = to
-	if stream.Name.IsInternal() { // its readers expect deleted snapshots, but no gaps
+	if stream.Name.IsInternal() && !stream.Name.IsTombstones() { // its readers expect deleted snapshots, but no gaps
 		return s.out.send(block.Drop{Stream: stream.Name, Floor: archive.Floor{Deleted: to}}.Encode())
 	}
 	if err := s.copyKeys(stream.Name, after, to); err != nil {

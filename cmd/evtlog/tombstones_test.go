@@ -1,0 +1,31 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestRestoreRespectsTheTombstonesInTheBucket(t *testing.T) {
+	t.Parallel()
+	for name, lost := range map[string][]string{
+		"archive":             {"archive.db"},
+		"archive and objects": {"archive.db", "history/shop/orders"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+			o := operator{t, []string{"--data", dir}}
+			appendAndUpload(t, dir, 0, 3)
+			o.run("backup --to "+backup, true, "3 records")
+			o.run("erase shop/orders order-2 --yes", true, "1 record") // the newest record of the backup
+			for _, path := range lost {
+				if err := os.RemoveAll(filepath.Join(dir, path)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			o.run("restore --yes --from "+backup, true, "shop/orders")
+			wantNumbers(t, 2, "--data", dir)
+		})
+	}
+}
