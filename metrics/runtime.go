@@ -167,6 +167,8 @@ func (c *runtimeCollector) collectEntities(s *samples) {
 		stream := s.streamLabel(log.Name())
 		s.add(entitiesActive, float64(stats.Active), stream)
 		s.add(entitiesBlocked, float64(stats.Blocked), stream)
+		s.add(entitiesBroken, float64(stats.Broken), stream)
+		s.add(failedRebuilds, float64(stats.FailedRebuilds), stream)
 		s.add(deadlinesPending, float64(stats.Deadlines), stream)
 		s.add(deadlinesOverdue, float64(stats.Overdue), stream)
 		s.add(keysEvaluating, boolToFloat(stats.Evaluating), stream)

@@ -155,6 +155,8 @@ func TestRuntimeMetrics(t *testing.T) {
 		"evtlog_actor_restarts_total{task/history}":               1,
 		"evtlog_entities_active{cm/counters}":                     1,
 		"evtlog_entities_blocked{cm/counters}":                    0,
+		"evtlog_entities_broken{cm/counters}":                     0,
+		"evtlog_entity_failed_rebuilds_total{cm/counters}":        0,
 		"evtlog_entity_deadlines_pending{cm/counters}":            0,
 		"evtlog_entity_deadlines_overdue{cm/counters}":            0,
 		"evtlog_entity_evaluating{cm/counters}":                   0,

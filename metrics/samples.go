@@ -62,6 +62,8 @@ var (
 
 	entitiesActive     = runtimeMetrics.define(gauge, "entities_active", "Number of entities loaded in this process.", "stream")
 	entitiesBlocked    = runtimeMetrics.define(gauge, "entities_blocked", "Number of keys whose command has been running for more than five seconds.", "stream")
+	entitiesBroken     = runtimeMetrics.define(gauge, "entities_broken", "Number of keys, up to 100, that this process cannot rebuild from their records. Failing views add one.", "stream")
+	failedRebuilds     = runtimeMetrics.define(counter, "entity_failed_rebuilds_total", "Number of attempts to rebuild a key or view that failed because of a stored or lost record.", "stream")
 	deadlinesPending   = runtimeMetrics.define(gauge, "entity_deadlines_pending", "Approximate number of pending deadlines. Use the maximum across processes.", "stream")
 	deadlinesOverdue   = runtimeMetrics.define(gauge, "entity_deadlines_overdue", "Number of deadlines that are at least five seconds late, or whose entity keeps failing.", "stream")
 	keysEvaluating     = runtimeMetrics.define(gauge, "entity_evaluating", "Whether this process is evaluating the deadlines of existing keys (1) or not (0), as it does after a deployment.", "stream")

@@ -22,6 +22,10 @@ type EntityStats struct {
 	// Blocked is the number of keys that reject calls because a command has been running for more
 	// than five seconds.
 	Blocked int
+	// Broken is the number of keys, up to 100, that this process has failed to rebuild from their stored
+	// records. Failing views add one. FailedRebuilds counts every such attempt.
+	Broken         int
+	FailedRebuilds int64
 	// Deadlines is the approximate number of pending deadlines. Overdue counts those that are at
 	// least five seconds late, or whose entity keeps failing. Both cover the whole stream, and are
 	// zero while another process is firing its deadlines.
@@ -40,6 +44,7 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 	}
 	own := (*read)()
 	stats = EntityStats{Active: own.Active, Waiting: own.Waiting, Accepted: own.Accepted, Overloaded: own.Overloaded, Blocked: own.Blocked}
+	stats.Broken, stats.FailedRebuilds = own.Broken, own.FailedRebuilds
 	if scheduler := a.stream.scheduler.Load(); scheduler != nil {
 		stats.Deadlines, stats.Overdue = scheduler.Counts()
 		stats.Evaluating, stats.Evaluated = scheduler.Evaluation()

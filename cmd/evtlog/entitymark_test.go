@@ -2,9 +2,12 @@ package main
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime/entity"
 )
 
 func TestAppendToEntitiesMustBeForced(t *testing.T) {
@@ -33,4 +36,23 @@ func TestAppendToEntitiesMustBeForced(t *testing.T) {
 	wantExit(t, exitFailed, "--force", "1", "append", "shop/orders", "--data", running)
 	wantExit(t, exitOK, "", "", unmark...)
 	wantExit(t, exitOK, "EVT", "1", "append", "shop/orders", "--data", running)
+}
+
+func TestDoctorNamesAKeyThatCannotBeRebuilt(t *testing.T) {
+	t.Parallel()
+	for _, url := range []string{"", redistest.Start(t).URL()} {
+		ctx, dir := wait.Context(t), t.TempDir()
+		accounts, err := entity.Start(ctx, openOrders(t, startProgram(t, dir, url)), entity.Config[int, deposit]{Apply: func(*int, deposit) {}})
+		noError(t, err)
+		id := wantExit(t, exitOK, "EVT", `{"cents":500}`, "append", "shop/orders", "--key", "bob", "--force", "--data", dir)
+		_, _, _ = accounts.State(ctx, "bob")
+		target := "--data=" + dir
+		if url != "" { // without access to the program
+			target = "--redis=" + url
+		}
+		wait.For(t, "doctor "+target+" to name the record", func() bool {
+			_, out, _ := cli(t, "", "doctor", target)
+			return strings.Contains(out, `key "bob" cannot be rebuilt at record `+strings.TrimSpace(id))
+		})
+	}
 }

@@ -472,7 +472,7 @@ func (s *system) watermark(ctx context.Context) (id, error) { return s.log.Admin
 func (s *system) health() (string, string) {
 	var why []string
 	for _, c := range s.rt.Health().Components {
-		if c.State != notice.Ready && !errors.Is(c.Err, evtlog.ErrPaused) {
+		if c.State != notice.Ready && !errors.Is(c.Err, evtlog.ErrPaused) && !reportsLostEvents(c) {
 			why = append(why, fmt.Sprintf("%s is %s: %v", c.Path, c.State, c.Err))
 		}
 	}

@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
+	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
@@ -75,6 +78,13 @@ func (s *system) inspect(ctx context.Context, e entry) entry {
 // isGap reports whether an entity has failed because records of its key are gone.
 func isGap(err error) bool {
 	return errors.Is(err, evtlog.ErrGap) || errors.Is(err, evtlog.ErrNotArchived)
+}
+
+// reportsLostEvents reports whether the entities are degraded because a key's history is incomplete. That
+// outlasts the fault, and comes with a failed call, for which the checker decides whether the loss was allowed.
+func reportsLostEvents(c runtime.Component) bool {
+	isIncomplete := errors.Is(c.Err, evtlog.ErrGap) || errors.Is(c.Err, evtlog.ErrConflict)
+	return c.State == notice.Degraded && strings.HasSuffix(c.Path, "/entities") && isIncomplete
 }
 
 // postingRecord is toRecord for a record of ledgerStream.

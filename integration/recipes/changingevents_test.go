@@ -130,3 +130,25 @@ func TestATypeIsReplacedInTwoReleases(t *testing.T) {
 	second.wantCents(250)
 	original.wantError()
 }
+
+func TestAMistakenRecordIsReplaced(t *testing.T) {
+	rt := evtlogtest.Start(t, runtime.Config{})
+	stream := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "bank/wallets"})
+	id, err := stream.Key("bob").Append(t.Context(), evtlog.F("data", `{"cents":500}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	manualCredit := id.String()
+
+	cfg := entity.Config[Wallet, WalletEvent]{Apply: (*Wallet).Apply, Types: walletEvents}
+	cfg.OnUndecodable = func(r evtlog.Record, err error) ([]WalletEvent, error) {
+		if r.ID.String() == manualCredit {
+			return []WalletEvent{Deposited{Cents: 500}}, nil // or no events, to skip the record
+		}
+		return nil, err
+	}
+
+	if wallet, _, err := evtlogtest.Entities(t, stream, cfg).State(t.Context(), "bob"); wallet.Cents != 500 {
+		t.Errorf("got %+v, %v; want 500 cents", wallet, err)
+	}
+}

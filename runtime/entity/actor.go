@@ -68,6 +68,7 @@ func (e *entity[S, E]) takeTurn(c actor.Context, q *queue[S, E]) {
 // are waiting. If application code panicked, finishTurn panics again so that the router restarts
 // the actor.
 func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E], err error) {
+	e.broken.note(q.key, err)
 	if err != nil {
 		e.failUnanswered(q.key, t, err)
 	}

@@ -31,9 +31,10 @@ func (es *Entities[S, E]) wake(ctx context.Context, key string, background bool)
 	return entitylog.Woken{Next: deadlines.Millis(r.deadline), Anchor: r.anchor, Last: r.ID}, es.waitArchived(ctx, r)
 }
 
-// isUnreadable reports whether an error means that this release cannot rebuild a key.
+// isUnreadable reports whether an error means that this release cannot rebuild a key. The scheduler
+// retries after ErrGap, which a loss of Redis during the read can cause.
 func isUnreadable(err error) bool {
-	return errors.Is(err, evtlog.ErrUnknownType) || errors.Is(err, evtlog.ErrConflict)
+	return errors.As(err, new(*brokenError)) && !errors.Is(err, evtlog.ErrGap)
 }
 
 // anchorAfter returns [entitylog.Woken.Anchor] as it is after the given records have been appended to v.

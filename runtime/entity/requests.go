@@ -208,11 +208,9 @@ func (h *history[S, E]) readEndingAt(ctx context.Context, last evtlog.ID, n int)
 func (c *Config[S, E]) eventsOf(records []evtlog.Record) ([]E, error) {
 	var events []E
 	for _, record := range records {
-		event, err := c.unmarshal(record)
-		if err != nil {
+		if err := c.visitEvents(record, func(event E) { events = append(events, event) }); err != nil {
 			return nil, err
 		}
-		events = append(events, event)
 	}
 	return events, nil
 }

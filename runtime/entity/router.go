@@ -2,6 +2,7 @@ package entity
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -30,8 +31,8 @@ type activation[S, E any] struct {
 // evictIdle is the periodic message that makes the router stop idle entities.
 type evictIdle struct{}
 
-// blockedChanged tells the router that the number of blocked keys has changed.
-type blockedChanged struct{}
+// healthChanged tells the router that the blocked or the broken keys may have changed.
+type healthChanged struct{}
 
 func (es *Entities[S, E]) newRouter(self *supervise.Self) actor.Actor {
 	r := &router[S, E]{Entities: es, self: self}
@@ -48,6 +49,10 @@ func (r *router[S, E]) Receive(c actor.Context) {
 		}
 		r.self.Go(r.removeOldSnapshots)
 		r.self.Ready()
+		r.self.Go(func(ctx context.Context) error {
+			r.broken.watch(ctx, func() { r.self.Send(healthChanged{}) })
+			return nil
+		})
 		r.self.After(r.cfg.Idle, evictIdle{})
 	case activation[S, E]:
 		if m.evicted != nil {
@@ -60,8 +65,8 @@ func (r *router[S, E]) Receive(c actor.Context) {
 		}
 		r.workers.stopIdle()
 		r.self.After(max(r.cfg.Idle/4, time.Millisecond), evictIdle{})
-	case blockedChanged:
-		r.self.Report(r.checkBlocked())
+	case healthChanged:
+		r.self.Report(errors.Join(r.checkBlocked(), r.broken.health()))
 	case *actor.Restarting:
 		r.workers.close()
 	case *actor.Stopping:

@@ -128,6 +128,10 @@ func (l *streamLog) IsIndexed(ctx context.Context, key string, id, end evtlog.ID
 	return len(spans) > 0 && spans[0].Last == id, err
 }
 
+func (l *streamLog) ReportBroken(ctx context.Context, report string) error {
+	return l.stream.Redis.ReportBrokenEntities(ctx, report)
+}
+
 func (l *streamLog) VisibleEnd(ctx context.Context) (end evtlog.ID, epoch string, err error) {
 	end, state, err := l.stream.Reader.VisibleEnd(ctx)
 	return end, state.Epoch, err

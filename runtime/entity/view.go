@@ -20,8 +20,9 @@ import (
 // The first Read replays the whole stream, and so does the first Read after records were erased, trimmed
 // or lost. For a stream that is too large for that, use a consumer group that writes to a database.
 type View[V any] struct {
-	log   entitylog.Log
-	apply func(*V, evtlog.Record) error
+	log    entitylog.Log
+	broken *brokenSet
+	apply  func(*V, evtlog.Record) error
 
 	// lock is a cancellable mutex that guards the following fields.
 	lock chan struct{}
@@ -57,14 +58,13 @@ func NewView[V, S, E any](es *Entities[S, E], apply func(view *V, key string, ev
 		if r.Key() == "" {
 			return nil
 		}
-		event, err := es.cfg.unmarshal(r)
-		if err != nil {
-			return err
+		key := strings.Clone(r.Key()) // a stored key would keep the whole record in memory
+		if err := es.cfg.visitEvents(r, func(event E) { apply(value, key, event) }); err != nil {
+			return brokenBy(r, err)
 		}
-		apply(value, strings.Clone(r.Key()), event) // a stored key would keep the whole record in memory
 		return nil
 	}
-	return &View[V]{log: es.log, apply: applyRecord, lock: make(chan struct{}, 1)}
+	return &View[V]{log: es.log, broken: es.broken, apply: applyRecord, lock: make(chan struct{}, 1)}
 }
 
 // Read brings the view up to date, and calls read with its value. The value includes the events of every
@@ -74,8 +74,9 @@ func NewView[V, S, E any](es *Entities[S, E], apply func(view *V, key string, ev
 // read runs with the view locked, and receives the view's own value instead of a copy. It must not modify
 // the value, keep its maps, slices or pointers, or call Read.
 //
-// If the log cannot be read, an event does not fit its type, or ctx ends, Read returns an error without
-// calling read. The next Read continues from the same record. A panic in apply or read reaches the caller.
+// If the log cannot be read, a record cannot be decoded (see [Config.OnUndecodable]), or ctx ends, Read
+// returns an error without calling read. The next Read continues from the same record.
+// A panic in apply or read reaches the caller.
 func (v *View[V]) Read(ctx context.Context, read func(V)) error {
 	select {
 	case v.lock <- struct{}{}:
@@ -90,6 +91,7 @@ func (v *View[V]) Read(ctx context.Context, read func(V)) error {
 	v.current = nil // a panic in apply must not leave a half-applied event behind
 	err := v.update(ctx, p)
 	v.current = p
+	v.broken.note(allViews, err)
 	if err != nil {
 		return v.failure(err)
 	}
@@ -103,7 +105,7 @@ func (v *View[V]) failure(cause error) error {
 
 // update applies the new records to p, or rebuilds p if it contains records that have left the log.
 func (v *View[V]) update(ctx context.Context, p *projection[V]) error {
-	now, err := v.status(ctx)
+	now, err := readStatus(ctx, v.log)
 	if err != nil {
 		return err
 	}
@@ -123,12 +125,12 @@ func (v *View[V]) update(ctx context.Context, p *projection[V]) error {
 	return err
 }
 
-func (v *View[V]) status(ctx context.Context) (logStatus, error) {
-	removals, err := v.log.Removals(ctx)
+func readStatus(ctx context.Context, log entitylog.Log) (logStatus, error) {
+	removals, err := log.Removals(ctx)
 	if err != nil {
 		return logStatus{}, err
 	}
-	end, epoch, err := v.log.VisibleEnd(ctx)
+	end, epoch, err := log.VisibleEnd(ctx)
 	return logStatus{end: end, epoch: epoch, removals: removals}, err
 }
 

@@ -112,7 +112,7 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
 	}
-	list = append(list, c.checkStreams(ctx, subject, rt)...)
+	list = append(list, c.checkStreams(ctx, subject, rt, redis)...)
 	if c.Stream != "" && c.Stream.Adopted() && subject.CanAccess(c.Stream) {
 		list = append(list, checkAdoption(ctx, redis.Log(c.Stream))...)
 	}
@@ -168,7 +168,7 @@ func checkServers(ctx context.Context, redis *redislog.Client) (list []Diagnosis
 }
 
 // checkStreams checks c.Stream and its dead-letter stream, or all streams if c.Stream is empty.
-func (c Checkup) checkStreams(ctx context.Context, subject Subject, rt *runtime.Runtime) (list []Diagnosis) {
+func (c Checkup) checkStreams(ctx context.Context, subject Subject, rt *runtime.Runtime, redis *redislog.Client) (list []Diagnosis) {
 	sys := subject.System
 	faults := recoveryFaults(rt.Health())
 	names, err := c.streams(ctx, sys, rt)
@@ -181,6 +181,9 @@ func (c Checkup) checkStreams(ctx context.Context, subject Subject, rt *runtime.
 			list = append(list, found...)
 			if err != nil {
 				return err
+			}
+			if subject.Redis.URL != redislog.InProcessURL { // otherwise diagnoseHealth covers the only process
+				list = append(list, checkEntities(ctx, redis.Log(name))...)
 			}
 			found, err = checkUploads(ctx, s, sys.Archive)
 			list = append(list, found...)

@@ -74,6 +74,8 @@ type Log interface {
 	ConfirmTombstones(ctx context.Context, version evtlog.ID) error
 	// HalfErased returns the tombstones whose records have not all been removed yet. It needs the archive.
 	HalfErased(ctx context.Context) (tombstone.Set, error)
+	// ReportBroken tells "evtlog doctor", for a few seconds, why a key or view cannot be rebuilt.
+	ReportBroken(ctx context.Context, report string) error
 
 	Snapshots
 }
@@ -132,6 +134,8 @@ type Snapshot struct {
 type Stats struct {
 	Active, Waiting, Blocked int
 	Accepted, Overloaded     int64
+	Broken                   int
+	FailedRebuilds           int64
 }
 
 // Removals tells an entity whether its state may depend on records that no longer exist.

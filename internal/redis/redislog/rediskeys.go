@@ -41,6 +41,9 @@ func DelaysKey(s keyspace.StreamName) string { return s.Prefix() + "delays" }
 // EntityMarkKey returns the key of the string that exists if the stream belongs to entities.
 func EntityMarkKey(s keyspace.StreamName) string { return s.Prefix() + "entities" }
 
+// BrokenEntitiesKey returns the key of the string that [Log.BrokenEntities] reads.
+func BrokenEntitiesKey(s keyspace.StreamName) string { return s.Prefix() + "broken" }
+
 // LeaseKey returns the key of a lease, such as "archive".
 func LeaseKey(s keyspace.StreamName, name string) string { return s.Prefix() + "lease:" + name }
 

@@ -15,6 +15,7 @@ func TestRedisKeysKeepTheirStoredNames(t *testing.T) {
 		"paused":    PausedKey(s),
 		"delays":    DelaysKey(s),
 		"entities":  EntityMarkKey(s),
+		"broken":    BrokenEntitiesKey(s),
 		"lease:x":   LeaseKey(s, "x"),
 		"keyindex":  IndexKey(s),
 		"lastids":   LastIDsKey(s),
