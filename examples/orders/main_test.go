@@ -104,6 +104,51 @@ func TestOrdersSurviveAKillAndTheLossOfTheTable(t *testing.T) {
 	}
 }
 
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestATableThatIsAheadOfARestoredLogIsRebuilt(t *testing.T) {
+	t.Parallel()
+	ctx, original := wait.Context(t), t.TempDir()
+	table, err := openProjection(filepath.Join(t.TempDir(), "orders.sqlite"))
+	check(t, err)
+	defer table.db.Close()
+	// run places orders with the given prices before it starts the consumer, and checks the table's total.
+	run := func(dir string, want int, prices ...int) {
+		t.Helper()
+		rt, err := embedded.Start(ctx, dir, runtime.Config{})
+		check(t, err)
+		defer rt.Stop(ctx)
+		orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})
+		check(t, err)
+		for _, cents := range prices {
+			_, err := service{orders}.place(ctx, fmt.Sprint(cents), event{Customer: "ada", Cents: cents})
+			check(t, err)
+		}
+		check(t, table.follow(ctx, orders))
+		check(t, rt.Drain(ctx))
+		var got int
+		check(t, table.db.QueryRow(`SELECT sum(cents) FROM orders`).Scan(&got))
+		if got != want {
+			t.Fatalf("the table has %d cents, want %d", got, want)
+		}
+	}
+	run(original, 1, 1)
+	backups := []string{t.TempDir(), t.TempDir()}
+	for _, backup := range backups {
+		check(t, os.CopyFS(backup, os.DirFS(original)))
+	}
+	_, err = table.db.Exec(`UPDATE orders SET cents = 2`) // shows that an ordinary restart keeps the table
+	check(t, err)
+	run(original, 12, 10)
+	run(backups[0], 101, 100) // the log ends after the table's newest record
+	run(backups[1], 1)        // the log ends before that record
+}
+
 func TestRetryAfterIdempotencyWindowReturnsLatestVersion(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)

@@ -5,12 +5,14 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"time"
 
 	_ "github.com/ncruces/go-sqlite3/driver" // SQLite without cgo
 	_ "github.com/ncruces/go-sqlite3/embed"  // the SQLite binary that the driver runs
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -22,6 +24,8 @@ const (
 	upsert = `INSERT INTO orders VALUES (?, ?, ?, ?, ?)
 		ON CONFLICT (id) DO UPDATE SET version = excluded.version, status = excluded.status
 		WHERE excluded.version > version`
+
+	newestRow = `SELECT id, version FROM orders ORDER BY version DESC LIMIT 1`
 
 	totals = `SELECT json_group_object(status, json_object('orders', n, 'cents', cents))
 		FROM (SELECT status, count(*) AS n, sum(cents) AS cents FROM orders GROUP BY status ORDER BY status)`
@@ -42,6 +46,9 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 	if _, err := p.db.ExecContext(ctx, schema); err != nil {
 		return err
 	}
+	if err := p.clearIfAhead(ctx, orders); err != nil {
+		return err
+	}
 	var hasRows bool
 	if err := p.db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM orders)`).Scan(&hasRows); err != nil {
 		return err
@@ -58,6 +65,32 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 		MaxDeliveries: -1,              // retry forever, so that a database outage skips no events
 		MinIdle:       5 * time.Second, // with your own Redis, the wait for a takeover after a crash
 	})
+	return err
+}
+
+// clearIfAhead empties the table if the log was restored from a backup that lacks the table's newest
+// record. Comparing that record's ID with the end of the log would not do, because one new append
+// moves the end past the lost records.
+func (p projection) clearIfAhead(ctx context.Context, orders *runtime.Stream) error {
+	var key, version string
+	err := p.db.QueryRowContext(ctx, newestRow).Scan(&key, &version)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	id, err := evtid.Parse(version)
+	if err != nil {
+		return err
+	}
+	for _, err := range orders.Key(key).Read(ctx, evtlog.Window{After: id.Prev(), To: id}) {
+		if !errors.Is(err, evtlog.ErrGap) {
+			return err // nil if the record exists
+		}
+	}
+	slog.Warn("the log lacks the table's newest record, rebuilding the table", "id", id)
+	_, err = p.db.ExecContext(ctx, `DELETE FROM orders`)
 	return err
 }
 
