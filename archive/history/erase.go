@@ -110,22 +110,26 @@ func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) e
 // removeAll removes the records that match q from every segment that overlaps spans. It starts with
 // the newest segment, which a concurrent upload may soon replace.
 func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f archive.Floor, spans []archive.Span, q segment.Query) (erased int, err error) {
-	list, err := a.listAll(ctx, stream)
+	var wanted []archive.Range
+	for _, span := range tier.Union(slices.Clone(spans)) {
+		wanted = append(wanted, archive.Range{After: span.First.Prev(), To: span.Last})
+	}
+	if len(wanted) == 0 {
+		return 0, nil
+	}
+	scans, err := a.planAllScans(ctx, stream, wanted)
 	if err != nil {
 		return 0, err
 	}
-	end := evtid.Max
-	for _, o := range slices.Backward(list) {
-		ids := archive.Range{After: o.prev, To: end}
-		end = o.prev
-		if len(tier.Narrow(ids, spans)) == 0 {
-			continue
+	for _, scan := range slices.Backward(scans) {
+		if !scan.exists() { // only the oldest scan can lack a segment
+			return erased, checkHole(stream, f, spans, evtid.ID{}, scan.ids().To)
 		}
-		s, err := a.open(ctx, f, o)
+		s, err := a.open(ctx, f, scan.listedSegment)
 		if err != nil {
 			return erased, err
 		}
-		if err := checkHole(stream, f, spans, s.Last, ids.To); err != nil {
+		if err := checkHole(stream, f, spans, s.Last, scan.ids().To); err != nil {
 			return erased, err
 		}
 		n, err := a.remove(ctx, s, q)
@@ -134,7 +138,7 @@ func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f arc
 		}
 		erased += n
 	}
-	return erased, checkHole(stream, f, spans, evtid.ID{}, end)
+	return erased, nil
 }
 
 // checkHole checks the range after < ID <= to, which no segment covers. It fails if a record to be
