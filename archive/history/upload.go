@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -26,7 +25,7 @@ type uploadState struct{ uploaded, purged evtid.ID }
 // A failed upload loses nothing and can be retried, because records are dropped only after their
 // copy has been verified.
 func (a *Archive) Upload(ctx context.Context, stream evtlog.StreamName) error {
-	old, _ := evtid.Through(time.Now().Add(-a.cfg.Local)) // zero before 1970
+	old, _ := evtid.Through(tier.Now(ctx).Add(-a.cfg.Local)) // zero before 1970
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
 		return err

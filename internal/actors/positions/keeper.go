@@ -295,7 +295,7 @@ func (k *Keeper) storeCurrent(ctx context.Context, in redislog.State, current re
 
 // storeSnapshot writes a new version to Redis, and then the snapshot to the archive.
 func (k *Keeper) storeSnapshot(ctx context.Context, in redislog.State, current redislog.GroupPositions, settings redislog.Settings, backlogs []recovery.Backlog, expiry lifecycle.StoredExpiry) error {
-	now, err := evtid.Before(time.Now())
+	now, err := evtid.Before(k.cfg.Log.Clock().Now())
 	if err != nil {
 		return err
 	}
@@ -363,7 +363,7 @@ func (k *Keeper) appendSnapshot(ctx context.Context, prev evtid.ID, records []ev
 		return err
 	}
 	// Compare with the clock, because IDs that a wrong clock has moved into the future stay in one minute.
-	if prev.IsZero() || sameMinute(prev.Time(), time.Now()) {
+	if prev.IsZero() || sameMinute(prev.Time(), k.cfg.Log.Clock().Now()) {
 		return nil
 	}
 	return k.cfg.Archive.Drop(ctx, name, archive.Floor{Deleted: prev})

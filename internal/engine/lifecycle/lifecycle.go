@@ -207,7 +207,7 @@ func (s Stream) HasDeadStream(ctx context.Context) (bool, error) {
 // Upload brings the bucket up to date, if the archive has a bucket.
 func (s Stream) Upload(ctx context.Context) error {
 	if b, ok := s.Archive.(tier.BucketArchive); ok {
-		return b.Upload(ctx, s.name())
+		return b.Upload(tier.WithNow(ctx, s.Redis.Clock().Now()), s.name())
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package testclock lets package evtlogtest move one runtime's time forward.
+// Package testclock lets package evtlogtest and the chaos test move one runtime's time forward.
 //
 // The clock affects only new IDs, the age of records and the deadlines of entities. Timeouts and leases
 // use real time, so that no component mistakes the jump for a failure.
@@ -63,6 +63,9 @@ func (c *Clock) Advance(ctx context.Context, d time.Duration) error {
 	c.advanced = make(chan struct{})
 	catchUp := c.catchUp
 	c.mu.Unlock()
+	if catchUp == nil { // no runtime has started yet
+		return nil
+	}
 	return catchUp(ctx)
 }
 
