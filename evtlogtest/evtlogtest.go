@@ -145,6 +145,9 @@ func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[
 // Drain also fires the deadlines of entities that have passed, so a saga of handlers and timeouts has
 // run as far as it can when Drain returns. A deadline that keeps failing fails the test.
 //
+// Finally, Drain removes the finished entities that are old enough. To be sure that a key is, first call
+// [Age] with more than KeepFinished + KeepFinished/24.
+//
 // If a handler keeps failing, Drain waits until the record is dead-lettered. To test that case,
 // configure the consumer with a short RetryMin and a small MaxDeliveries.
 func Drain(t testing.TB, rt *runtime.Runtime) {

@@ -173,6 +173,8 @@ func (c *runtimeCollector) collectEntities(s *samples) {
 		s.add(deadlinesOverdue, float64(stats.Overdue), stream)
 		s.add(keysEvaluating, boolToFloat(stats.Evaluating), stream)
 		s.add(keysEvaluated, float64(stats.Evaluated), stream)
+		s.add(entitiesRemoved, float64(stats.Removed), stream)
+		s.add(removalsDelayed, float64(stats.RemovalsDelayed), stream)
 		s.add(entityCallsWaiting, float64(stats.Waiting), stream)
 		s.add(entityCalls, float64(stats.Accepted), stream, "accepted")
 		s.add(entityCalls, float64(stats.Overloaded), stream, "overloaded")

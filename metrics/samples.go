@@ -64,10 +64,12 @@ var (
 	entitiesBlocked    = runtimeMetrics.define(gauge, "entities_blocked", "Number of keys whose command has been running for more than five seconds.", "stream")
 	entitiesBroken     = runtimeMetrics.define(gauge, "entities_broken", "Number of keys, up to 100, that this process cannot rebuild from their records. Failing views add one.", "stream")
 	failedRebuilds     = runtimeMetrics.define(counter, "entity_failed_rebuilds_total", "Number of attempts to rebuild a key or view that failed because of a stored or lost record.", "stream")
-	deadlinesPending   = runtimeMetrics.define(gauge, "entity_deadlines_pending", "Approximate number of pending deadlines. Use the maximum across processes.", "stream")
+	deadlinesPending   = runtimeMetrics.define(gauge, "entity_deadlines_pending", "Approximate number of pending deadlines, including the scheduled removals of finished keys. Use the maximum across processes.", "stream")
 	deadlinesOverdue   = runtimeMetrics.define(gauge, "entity_deadlines_overdue", "Number of deadlines that are at least five seconds late, or whose entity keeps failing.", "stream")
 	keysEvaluating     = runtimeMetrics.define(gauge, "entity_evaluating", "Whether this process is evaluating the deadlines of existing keys (1) or not (0), as it does after a deployment.", "stream")
 	keysEvaluated      = runtimeMetrics.define(counter, "entity_evaluations_total", "Number of keys whose deadline this process has evaluated.", "stream")
+	entitiesRemoved    = runtimeMetrics.define(counter, "entities_removed_total", "Number of finished keys that this process has removed.", "stream")
+	removalsDelayed    = runtimeMetrics.define(gauge, "entity_removals_delayed", "Number of finished keys that are older than KeepFinished but cannot be removed yet. Use the maximum across processes.", "stream")
 	entityCallsWaiting = runtimeMetrics.define(gauge, "entity_calls_waiting", "Number of entity calls that are queued or running.", "stream")
 	entityCalls        = runtimeMetrics.define(counter, "entity_calls_total", "Number of entity calls. The result is accepted, or overloaded if the call was rejected with ErrOverloaded.", "stream", "result")
 

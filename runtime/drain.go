@@ -34,7 +34,7 @@ func (rt *Runtime) Drain(ctx context.Context) error {
 			return err
 		}
 		if slices.Equal(previous, ends) { // the previous round appended nothing that could set a deadline
-			return nil
+			return rt.drainRemovals(ctx)
 		}
 		previous = ends
 	}

@@ -3,9 +3,11 @@ package runtime
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/actors/deadlines"
+	"github.com/evtlog/evtlog/internal/actors/removal"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -28,12 +30,17 @@ type EntityStats struct {
 	FailedRebuilds int64
 	// Deadlines is the approximate number of pending deadlines. Overdue counts those that are at
 	// least five seconds late, or whose entity keeps failing. Both cover the whole stream, and are
-	// zero while another process is firing its deadlines.
+	// zero while another process is firing its deadlines. A finished key counts as a deadline until its
+	// KeepFinished has passed.
 	Deadlines, Overdue int
 	// Evaluating is true while this process looks for the deadlines of existing keys, as it does after a
 	// change of the entities' Version. Evaluated counts the keys that it has examined since it started.
 	Evaluating bool
 	Evaluated  int64
+	// Removed counts the finished keys that this process has removed. RemovalsDelayed is the number of keys that
+	// were old enough at its latest attempt, but had to stay. [Runtime.Health] reports the reason.
+	Removed         int64
+	RemovalsDelayed int
 }
 
 // Entities returns the counters of the stream's entities. ok is false until entity.Start has started them.
@@ -48,6 +55,9 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 	if scheduler := a.stream.scheduler.Load(); scheduler != nil {
 		stats.Deadlines, stats.Overdue = scheduler.Counts()
 		stats.Evaluating, stats.Evaluated = scheduler.Evaluation()
+	}
+	if remover := a.stream.remover.Load(); remover != nil {
+		stats.Removed, stats.RemovalsDelayed = remover.Counts()
 	}
 	return stats, true
 }
@@ -78,16 +88,28 @@ func (e entityRuntime) Start(ctx context.Context, spec supervise.Spec, stats fun
 	return started[0], nil
 }
 
-func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, version string, maxActive int) error {
+func (e entityRuntime) StartScheduler(ctx context.Context, wake entitylog.Wake, version string, maxActive int, keepFinished time.Duration) error {
 	s := e.stream
+	var remover *removal.Remover
+	if keepFinished != 0 {
+		remover = s.newRemover(ctx, keepFinished)
+	}
 	scheduler, err := deadlines.Start(ctx, s.node, deadlines.Config{
 		Stream: s.name, Redis: s.redis, Reader: s.reader, Archive: s.archive, Activity: &s.activity,
 		Logger: s.rt.cfg.Logger, Now: s.rt.Now, Wake: wake, Version: version, MaxActive: maxActive,
+		Remover: remover, KeepFinished: keepFinished,
 	})
 	if err != nil {
 		return err
 	}
 	s.scheduler.Store(scheduler)
+	if remover == nil {
+		return nil
+	}
+	if err := remover.Start(ctx, s.node, scheduler); err != nil {
+		return err
+	}
+	s.remover.Store(remover)
 	return nil
 }
 

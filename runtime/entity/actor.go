@@ -195,6 +195,7 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) error {
 	}
 	h := e.history
 	d.markDeadline()
+	d.markFinished()
 	err := e.log.Append(t.ctx, h.key, h.lastRecord(), d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
 		e.queues.endWrite(t)

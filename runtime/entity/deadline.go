@@ -28,7 +28,11 @@ func (es *Entities[S, E]) wake(ctx context.Context, key string, background bool)
 	if r.err != nil {
 		return entitylog.Woken{Unreadable: isUnreadable(r.err)}, r.err
 	}
-	return entitylog.Woken{Next: deadlines.Millis(r.deadline), Anchor: r.anchor, Last: r.ID}, es.waitArchived(ctx, r)
+	woken := entitylog.Woken{Next: deadlines.Millis(r.deadline), Anchor: r.anchor, Last: r.ID, Marked: r.markedAt != 0}
+	if r.finished {
+		woken.FinishedKey, woken.Next = key, removalTime(r.ID, r.markedAt, es.cfg.KeepFinished)
+	}
+	return woken, es.waitArchived(ctx, r)
 }
 
 // isUnreadable reports whether an error means that this release cannot rebuild a key. The scheduler
@@ -52,7 +56,7 @@ func (v *version[S]) anchorAfter(records []evtlog.Record) evtlog.ID {
 // fireOverdue appends the events of the deadlines that have passed, and returns errRedraft if it has
 // written any.
 func (e *entity[S, E]) fireOverdue(t *turn[S, E], d *draft[S, E], fresh bool) error {
-	if e.cfg.Deadline == nil {
+	if !e.cfg.isScheduled() {
 		return nil
 	}
 	if err := d.addOverdue(); err != nil {
@@ -80,7 +84,7 @@ func (d *draft[S, E]) addOverdue() error {
 		d.updateDeadline()
 		return nil
 	})
-	d.baseDeadline = d.deadline
+	d.baseDeadline, d.baseFinished = d.deadline, d.finished
 	for err == nil && d.isOverdue() && !d.full {
 		err = d.run(nil, d.addDeadlineEvents)
 	}
@@ -109,6 +113,7 @@ func (d *draft[S, E]) updateDeadline() {
 	if d.cfg.Deadline != nil {
 		d.deadline = d.cfg.Deadline(*d.state)
 	}
+	d.finished = d.cfg.Finished != nil && d.deadline.IsZero() && d.cfg.Finished(*d.state)
 }
 
 func (d *draft[S, E]) isOverdue() bool { return !d.deadline.IsZero() && !d.deadline.After(d.now) }

@@ -29,6 +29,8 @@ type draft[S, E any] struct {
 	removedThrough evtlog.ID
 	// deadline and baseDeadline are the deadlines of state and of base.
 	deadline, baseDeadline time.Time
+	// finished and baseFinished are true if that state is finished and has no deadline.
+	finished, baseFinished bool
 	// entities provides the watchdog for application code.
 	entities *Entities[S, E]
 
@@ -66,6 +68,8 @@ type decision[S, E any] struct {
 	// end and deadline are the draft's number of records and its deadline after this call.
 	end      int
 	deadline time.Time
+	// finished is the value of draft.finished after this call.
+	finished bool
 }
 
 func (d decision[S, E]) writes() bool { return len(d.events) > 0 }
@@ -166,7 +170,7 @@ func (d *draft[S, E]) apply(encoded []encodedEvent[E]) {
 
 func (d *draft[S, E]) addDecision(decided decision[S, E]) {
 	decided.end = len(d.records)
-	decided.deadline = d.deadline
+	decided.deadline, decided.finished = d.deadline, d.finished
 	d.decisions = append(d.decisions, decided)
 }
 
@@ -178,6 +182,7 @@ func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 	}}
 	if decided.call.decide == nil {
 		r.anchor = d.base.anchorAfter(r.records)
+		r.finished, r.markedAt = decided.finished, d.base.marked.At
 	}
 	if decided.end == len(d.records) {
 		r.base, r.records = d.state, nil
@@ -193,7 +198,8 @@ func (d *draft[S, E]) resultOf(decided decision[S, E]) result[S, E] {
 	return r
 }
 
-// maxAppendBytes leaves room for the mark of a deadline.
+// maxAppendBytes leaves room for the mark of a deadline. A finished key's mark has the time 0, so that
+// room also suffices for [deadlines.FinishedField].
 const maxAppendBytes = evtlog.MaxRecordBytes - deadlines.MaxFieldBytes
 
 func fitsInAppend(records, bytes int) bool {

@@ -59,7 +59,10 @@ type result[S, E any] struct {
 	beforeUnnumbered evtlog.ID
 	// anchor is [entitylog.Woken.Anchor]. It is set only for a call without a command.
 	anchor evtlog.ID
-	err    error
+	// finished and markedAt are set together with anchor. markedAt is the time in the key's newest mark.
+	finished bool
+	markedAt int64
+	err      error
 }
 
 // answer sets the call's result. The caller is not woken until the turn ends, so that the caller's

@@ -12,13 +12,13 @@ import (
 	"sync"
 )
 
-// timerVersion identifies the code that computes deadlines, or is empty if the entities have none. It is
-// short, because every record contains it.
+// timerVersion identifies the code that computes deadlines and removals, or is empty if the entities have
+// neither. It is short, because every record contains it.
 func (c Config[S, E]) timerVersion() string {
-	if c.Deadline == nil {
+	if !c.isScheduled() {
 		return ""
 	}
-	sum := sha256.Sum256([]byte(c.Version))
+	sum := sha256.Sum256([]byte(c.Version + c.KeepFinished.String()))
 	return base64.RawURLEncoding.EncodeToString(sum[:6])
 }
 

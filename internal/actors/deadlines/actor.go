@@ -85,6 +85,8 @@ func (w *worker) Receive(c actor.Context) {
 		}
 	case *evaluation:
 		w.finishEvaluation(m)
+	case released:
+		w.takeBack(m)
 	case drainRequest:
 		m.Reply(w.drain(m.Context))
 	case *actor.Restarting:
@@ -197,6 +199,7 @@ func (w *worker) readThrough(ctx context.Context, end evtlog.ID) error {
 			return fmt.Errorf("cannot read new deadlines: %w", err)
 		}
 		w.index.add(r)
+		w.scheduleRemoval(r)
 	}
 	w.index.through = end
 	return nil
@@ -300,7 +303,10 @@ func (w *worker) finish(u *wakeUp) {
 	// Drop the timer only after two ErrGap results in a row. The first can be temporary, because Redis may
 	// have lost records in the middle of the entity's read.
 	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
+	isDueForRemoval := u.woken.FinishedKey != "" && u.woken.Next <= w.cfg.Now().UnixMilli()
 	switch {
+	case u.err == nil && isDueForRemoval:
+		w.handOver(u)
 	case u.err == nil:
 		u.index.succeed(u.id, u.woken)
 		w.warnIfUnknown(u)
@@ -314,7 +320,7 @@ func (w *worker) finish(u *wakeUp) {
 
 // warnIfUnknown logs the first timer that has become due for a key without a deadline.
 func (w *worker) warnIfUnknown(u *wakeUp) {
-	isUnknown := u.woken.Anchor == u.id && u.woken.Next == 0
+	isUnknown := u.woken.Marked && u.woken.Anchor == u.id && u.woken.Next == 0
 	if isUnknown && !w.warnedOfUnknown {
 		w.warnedOfUnknown = true
 		w.cfg.Logger.Warn("timer kept for another release, because this release finds no deadline", "stream", w.cfg.Stream, "id", u.id)

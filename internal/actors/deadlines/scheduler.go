@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/actors/removal"
 	"github.com/evtlog/evtlog/internal/engine/activity"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
@@ -24,7 +25,7 @@ import (
 // name is the name of the actor and of its lease.
 const name = "deadlines"
 
-// Config connects a scheduler to its stream. All fields except Archive are required.
+// Config connects a scheduler to its stream. Only Archive, Remover and KeepFinished are optional.
 type Config struct {
 	Stream evtlog.StreamName
 	Redis  *redislog.Log
@@ -40,6 +41,9 @@ type Config struct {
 	Version string
 	// MaxActive is the limit of active entities, of which the scheduler keeps at most half busy.
 	MaxActive int
+	// Remover receives the keys that have been finished for KeepFinished. It is nil if no key ever finishes.
+	Remover      *removal.Remover
+	KeepFinished time.Duration
 }
 
 // Scheduler is the handle of the actor that wakes one stream's entities. It is safe for concurrent use.

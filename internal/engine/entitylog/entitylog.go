@@ -104,6 +104,11 @@ type Woken struct {
 	// Anchor is the ID that names the key's timer: that of the newest record that marks a deadline, or
 	// else that of the first record. Last is the ID of the last record.
 	Anchor, Last evtlog.ID
+	// Marked is true if the key's newest mark sets a deadline.
+	Marked bool
+	// FinishedKey is the key if its entity is finished and has no deadline. Next is then the time from
+	// which the key may be removed.
+	FinishedKey string
 	// Unreadable accompanies an error that no retry can cure, because this release cannot rebuild the state.
 	Unreadable bool
 }

@@ -50,7 +50,8 @@ type Runtime interface {
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 	// StartScheduler starts the actor that calls wake for each key whose deadline has passed.
 	// version identifies the code that computes deadlines, and maxActive is the limit of active entities.
-	StartScheduler(ctx context.Context, wake Wake, version string, maxActive int) error
+	// Unless keepFinished is zero, StartScheduler also starts the actor that removes finished keys.
+	StartScheduler(ctx context.Context, wake Wake, version string, maxActive int, keepFinished time.Duration) error
 	// AppendAtomic submits an atomic append. With Commit durability, it also waits for the archive.
 	AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error)
 	// RemoveKeys removes all records of each key whose last record still has the given ID, and leaves a tombstone.

@@ -27,10 +27,14 @@ const (
 )
 
 // StoredExpiry is what the archive remembers about a stream's expiry. The zero value means that the
-// stream never had an Expire.
+// stream never had an Expire or a KeepFinished.
 type StoredExpiry struct {
 	// Expire is the stored setting, or zero. No writer deletes a younger record.
 	Expire time.Duration `json:"expire_ns,omitempty"`
+	// KeepFinished is the setting of the stream's entities, or zero. It was last set or shortened at
+	// KeepSinceMS, in Unix milliseconds.
+	KeepFinished time.Duration `json:"keep_finished_ns,omitempty"`
+	KeepSinceMS  int64         `json:"keep_since_ms,omitempty"`
 	// ClockMS is the last accepted time, in Unix milliseconds.
 	ClockMS int64 `json:"clock_ms,omitempty"`
 	// Waited is how long writers have run with a clock that is too far ahead of ClockMS.
@@ -114,7 +118,9 @@ type Policy struct {
 	Stream Stream
 	// Expire is the writer's configured value, or zero.
 	Expire time.Duration
-	Store  ExpiryStore
+	// KeepFinished replaces Expire and WouldDelete in the policy for finished entities.
+	KeepFinished time.Duration
+	Store        ExpiryStore
 	// WouldDelete reports whether any record or dead letter was older than Expire when the stream was opened.
 	WouldDelete func(context.Context) (bool, error)
 	Logger      *slog.Logger
@@ -145,6 +151,9 @@ func (p *Policy) Adopt(ctx context.Context) error {
 
 // propose returns the state to store so that the writer may use its Expire.
 func (p *Policy) propose(ctx context.Context, s StoredExpiry) (StoredExpiry, error) {
+	if p.KeepFinished != 0 {
+		return p.proposeKeepFinished(s), nil
+	}
 	wasDeleted := s == StoredExpiry{}
 	if p.adopted && !wasDeleted {
 		if !s.allows(p.Expire) {

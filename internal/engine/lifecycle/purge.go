@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/evtlog/evtlog/internal/storage/tombstone"
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/internal/storage/tombstone"
 	"github.com/evtlog/evtlog/notice"
 )
 
