@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 )
 
@@ -19,11 +20,27 @@ func (s *Stream) newExpiryPolicy() *lifecycle.Policy {
 	opened := s.redis.Clock().Now()
 	return &lifecycle.Policy{
 		Stream: s.tiers(), Expire: s.cfg.Expire, Store: s.positions, Logger: s.rt.cfg.Logger, Directory: s.rt.DataDirectory(),
+		CheckStream: s.checkNoEntitiesExpire,
 		WouldDelete: func(ctx context.Context) (bool, error) {
 			n, err := s.countBefore(ctx, opened.Add(-s.cfg.Expire), 1)
 			return n > 0, err
 		},
 	}
+}
+
+// checkNoEntitiesExpire rejects an Expire for a stream with the entity mark.
+func (s *Stream) checkNoEntitiesExpire(ctx context.Context, expire time.Duration) error {
+	if expire == 0 {
+		return nil
+	}
+	marked, err := s.markStore().HasEntityMark(ctx)
+	if err != nil {
+		return err
+	}
+	if marked {
+		return entitylog.RejectExpire(s.name, expire)
+	}
+	return nil
 }
 
 // adoptExpire stores a writer's Expire, or rejects it. If the archive is unavailable, the stream opens, and

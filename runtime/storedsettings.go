@@ -54,7 +54,8 @@ func isBatch(stored redislog.Settings) bool { return stored.Window != 0 && !stor
 
 // ChangeSettings replaces the stream's stored settings, and creates the stream if necessary. A zero
 // IdempotencyWindow means the default of five minutes. A new or shorter Expire lets the next writer
-// with that value permanently delete the older records, so call [Admin.PreviewExpire] first.
+// with that value permanently delete the older records, so call [Admin.PreviewExpire] first. A stream of
+// entities cannot have an Expire.
 //
 // Stop the stream's writers, call ChangeSettings on a stream that was opened with ReadOnly and the
 // archive, and then start the writers with the new configuration. A writer that still uses the old
@@ -74,6 +75,9 @@ func (a Admin) ChangeSettings(ctx context.Context, to Settings) error {
 		return configError("IdempotencyWindow", to.IdempotencyWindow, "must not be negative")
 	}
 	if err := checkExpire(to.Expire, true); err != nil {
+		return err
+	}
+	if err := s.checkNoEntitiesExpire(ctx, to.Expire); err != nil {
 		return err
 	}
 	next := redislog.Settings{Commit: !to.Batch, Window: cmp.Or(to.IdempotencyWindow, defaultIdempotencyWindow)}

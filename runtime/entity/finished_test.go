@@ -213,3 +213,17 @@ func TestStartRejectsUnsafeRemovalSettings(t *testing.T) {
 	}
 	wantErrorContaining(t, second(entity.Start(t.Context(), expiring, withBells(bellConfig{}))), "leave Expire zero")
 }
+
+func TestExpireCannotBeSetOnAStreamOfEntities(t *testing.T) {
+	t.Parallel()
+	ctx, store := wait.Context(t), evtlogtest.NewArchive()
+	b := openBells(t, evtlogtest.Start(t, quietConfig()), commitTo(store), bellConfig{})
+	b.set("ada", bell{})
+	check(t, b.stream.Close(ctx))
+
+	wantErrorContaining(t, second(b.rt.Open(ctx, runtime.StreamConfig{Name: streamName, Archive: store, Expire: day})), "leave Expire zero")
+	admin := evtlogtest.Open(t, b.rt, runtime.StreamConfig{Name: streamName, Archive: store, ReadOnly: true}).Admin()
+	wantErrorContaining(t, admin.ChangeSettings(ctx, runtime.Settings{Expire: day}), "leave Expire zero")
+	check(t, admin.UnmarkEntities(ctx))
+	check(t, admin.ChangeSettings(ctx, runtime.Settings{Expire: day}))
+}

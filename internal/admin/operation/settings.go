@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -110,6 +111,9 @@ func (op Configure) plan(ctx context.Context, admin runtime.Admin) (Configured, 
 		result.Batch = *op.Batch
 	}
 	if op.Expire != nil {
+		if result.Entities && *op.Expire != 0 {
+			return Configured{}, entitylog.RejectExpire(op.Stream, *op.Expire)
+		}
 		result.Expire = *op.Expire
 		result.Expiring, err = admin.PreviewExpire(ctx, *op.Expire)
 	}

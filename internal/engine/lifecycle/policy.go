@@ -118,11 +118,13 @@ type Policy struct {
 	Stream Stream
 	// Expire is the writer's configured value, or zero.
 	Expire time.Duration
-	// KeepFinished replaces Expire and WouldDelete in the policy for finished entities.
+	// KeepFinished replaces Expire, WouldDelete and CheckStream in the policy for finished entities.
 	KeepFinished time.Duration
 	Store        ExpiryStore
 	// WouldDelete reports whether any record or dead letter was older than Expire when the stream was opened.
 	WouldDelete func(context.Context) (bool, error)
+	// CheckStream returns an [*evtlog.ConfigError] if the stream must not have the given Expire.
+	CheckStream func(ctx context.Context, expire time.Duration) error
 	Logger      *slog.Logger
 	// Directory is the path of the data directory, or "".
 	Directory string
@@ -153,6 +155,9 @@ func (p *Policy) Adopt(ctx context.Context) error {
 func (p *Policy) propose(ctx context.Context, s StoredExpiry) (StoredExpiry, error) {
 	if p.KeepFinished != 0 {
 		return p.proposeKeepFinished(s), nil
+	}
+	if err := p.CheckStream(ctx, p.Expire); err != nil {
+		return s, err
 	}
 	wasDeleted := s == StoredExpiry{}
 	if p.adopted && !wasDeleted {

@@ -29,6 +29,7 @@ func (s *sharedExpiry) startWriter(t *testing.T, expire time.Duration) *Policy {
 	t.Helper()
 	p := &Policy{
 		Stream: Stream{Redis: new(redislog.Client).Log("q/s")}, Expire: expire, Store: s, Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
+		CheckStream: func(context.Context, time.Duration) error { return nil },
 		WouldDelete: func(context.Context) (bool, error) { return false, nil },
 	}
 	if err := p.Adopt(t.Context()); err != nil {
