@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/actors/removal"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
 	"github.com/evtlog/evtlog/internal/engine/readahead"
 )
@@ -20,6 +21,9 @@ func (Unstable) StartOnHost(ctx context.Context, cfg Config, host UnstableHost) 
 
 // EntityParts returns the parts of a stream that its entities use.
 func (Unstable) EntityParts(s *Stream) *entitylog.Parts { return s.entityParts() }
+
+// Needs returns the records that the groups of a stream with an archive still need.
+func (Unstable) Needs(ctx context.Context, s *Stream) (removal.Needs, error) { return s.needs(ctx) }
 
 // AdvanceArchive is [Admin.Reconcile] for a stream whose archive only simulates writes. It does not change Redis.
 func (Unstable) AdvanceArchive(ctx context.Context, s *Stream) error {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -111,7 +113,7 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 		}
 		if op.DryRun {
 			sys.prepareCount(ctx, s)
-			return countKeys(ctx, s, keys)
+			return sys.previewErase(ctx, s, keys)
 		}
 		return s.Erase(ctx, keys...)
 	})
@@ -146,41 +148,66 @@ func awaitReadable(ctx context.Context, s *runtime.Stream) error {
 	return nil
 }
 
-// countKeys counts the records and dead letters of keys.
-func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (total int, err error) {
-	streams := []*runtime.Stream{stream}
+// previewErase counts the records and dead letters of keys, and warns of the groups that still need the records.
+func (sys *System) previewErase(ctx context.Context, stream *runtime.Stream, keys []string) (int, error) {
+	records, err := recordsOfKeys(ctx, stream, keys)
+	if err != nil {
+		return 0, err
+	}
+	total := len(records)
 	for dead, err := range stream.Admin().DeadStreams(ctx) {
 		if err != nil {
 			return 0, err
 		}
-		streams = append(streams, dead)
-	}
-	for _, s := range streams {
-		for _, key := range keys {
-			n, err := countAfter(ctx, s.Key(key), evtlog.ID{})
-			if err != nil {
-				return 0, err
-			}
-			total += n
-		}
-	}
-	return total, nil
-}
-
-// countAfter counts the records of a key that follow the ID after, skipping over gaps of lost
-// records.
-func countAfter(ctx context.Context, key *runtime.Key, after evtlog.ID) (n int, err error) {
-	for _, err := range key.Read(ctx, evtlog.Window{After: after}) {
-		if gap := tier.AsGap(err); gap != nil {
-			rest, err := countAfter(ctx, key, gap.To)
-			return n + rest, err
-		}
+		letters, err := recordsOfKeys(ctx, dead, keys)
 		if err != nil {
 			return 0, err
 		}
-		n++
+		total += len(letters)
 	}
-	return n, nil
+	sys.warnOfUnhandled(ctx, stream, records)
+	return total, nil
+}
+
+func (sys *System) warnOfUnhandled(ctx context.Context, s *runtime.Stream, records []evtlog.ID) {
+	if len(records) == 0 || s.Admin().Archive() == nil || s.Name().IsDead() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	needs, err := runtime.Unstable{}.Needs(ctx, s)
+	if err != nil {
+		sys.warnings.add("cannot check whether the groups of %s have handled the records: %v", s.Name(), err)
+		return
+	}
+	unhandled := needs.Unhandled(records)
+	for _, group := range slices.Sorted(maps.Keys(unhandled)) {
+		sys.warnings.add("group %s has not handled %d of the records, and would never receive them; let the group catch up and retry its dead letters first", group, unhandled[group])
+	}
+}
+
+func recordsOfKeys(ctx context.Context, s *runtime.Stream, keys []string) (ids []evtlog.ID, err error) {
+	for _, key := range keys {
+		ids, err = appendIDs(ctx, ids, s.Key(key), evtlog.ID{})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return ids, nil
+}
+
+// appendIDs appends the IDs of a key's records that follow the ID after, skipping over gaps of lost records.
+func appendIDs(ctx context.Context, ids []evtlog.ID, key *runtime.Key, after evtlog.ID) ([]evtlog.ID, error) {
+	for r, err := range key.Read(ctx, evtlog.Window{After: after}) {
+		if gap := tier.AsGap(err); gap != nil {
+			return appendIDs(ctx, ids, key, gap.To)
+		}
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, r.ID)
+	}
+	return ids, nil
 }
 
 // Trim removes older records from Redis and returns their number. See [runtime.Stream.Trim].
