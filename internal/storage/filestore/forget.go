@@ -26,12 +26,10 @@ func (a *applier) forget(d block.Drop, deleted evtid.ID) error {
 	if err := a.saveKeyLists(); err != nil {
 		return err
 	}
-	list, x := keyListOf(a.tx, d.Stream), a.store.filteredKeyIndex(a.tx, d.Stream)
-	for _, k := range d.Listed {
-		if err := list.unlist(x, k.Key, evtid.Later(k.ID, deleted)); err != nil {
-			return err
-		}
+	if err := a.store.unlist(a.tx, d.Stream, d.Listed, deleted); err != nil {
+		return err
 	}
+	x := keyIndexOf(a.tx, d.Stream)
 	for _, p := range postingsWithin(postingsOf(d.Keys), block.Word(deleted), math.MaxUint64) {
 		for run := x.runFrom(p.first); run.end != 0; run = x.runFrom(run.end + 1) {
 			if err := x.forget(run, p); err != nil {

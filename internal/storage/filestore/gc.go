@@ -147,7 +147,7 @@ func (store *Store) executePlan(ctx context.Context, p *gcPlan) error {
 
 func (store *Store) deleteRows(tx *bbolt.Tx, p *gcPlan) error {
 	for _, e := range p.expired {
-		if err := store.unlistExpired(tx, e); err != nil {
+		if err := store.unlist(tx, e.stream, e.keys, e.deleted); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"hash/maphash"
 	"math"
 	"slices"
 	"strings"
@@ -37,20 +38,12 @@ func (l keyList) rowKey(key string) []byte { return append(slices.Clip(l.prefix)
 
 // add adds the keys that are not listed yet. It overwrites keys.
 func (l keyList) add(keys []block.ListedKey) error {
-	c, row := l.rows.rows.Cursor(), l.rowKey("")
-	keys = slices.DeleteFunc(keys, func(k block.ListedKey) bool {
-		row = append(row[:len(l.prefix)], k.Key...)
-		found, _ := c.Seek(row) // skips the links, because Put verifies an absence
-		return bytes.Equal(found, row)
-	})
-	// bbolt splits pages only when it commits, so unsorted insertions would take quadratic time.
-	for _, k := range block.SortListed(keys) {
-		row := l.rowKey(k.Key)
-		if err := l.rows.Put(row, withChecksum(row, sequenceKey(block.Word(k.ID)))); err != nil {
-			return err
-		}
+	keys = block.SortListed(keys)
+	rows := make([][]byte, len(keys))
+	for i, k := range keys {
+		rows[i] = l.rowKey(k.Key)
 	}
-	return nil
+	return l.rows.PutMissing(rows, func(i int) []byte { return withChecksum(rows[i], sequenceKey(block.Word(keys[i].ID))) })
 }
 
 // page returns the first limit rows whose keys begin with prefix and are greater than after.
@@ -67,12 +60,19 @@ func (l keyList) page(prefix, after string, limit int) (keys []block.ListedKey) 
 	return keys
 }
 
-// unlist removes a key from the list, unless the key has records above id.
-func (l keyList) unlist(x keyIndex, key string, id evtid.ID) error {
-	if x.hasAbove(key, id) {
-		return nil
+// unlist removes each key from a stream's list, unless the key has records above its ID and above deleted.
+func (store *Store) unlist(tx *bbolt.Tx, stream evtlog.StreamName, keys []block.ListedKey, deleted evtid.ID) error {
+	store.listedKeys.reset()
+	list, x := keyListOf(tx, stream), store.filteredKeyIndex(tx, stream)
+	for _, k := range keys {
+		if x.hasAbove(k.Key, evtid.Later(k.ID, deleted)) {
+			continue
+		}
+		if err := list.rows.Delete(list.rowKey(k.Key)); err != nil {
+			return err
+		}
 	}
-	return l.rows.Delete(l.rowKey(key))
+	return nil
 }
 
 // hasAbove reports whether a key has a posting above id, which must not be below the stream's Floor.Deleted.
@@ -88,32 +88,56 @@ func (x keyIndex) isExpired(k block.ListedKey, deleted evtid.ID) bool {
 	return !deleted.Less(k.ID) && !x.hasAbove(k.Key, deleted)
 }
 
+// listedKeys caches 64-bit hashes of keys that are listed, which saves most appends the search of the list.
+// Only write transactions use it.
+type listedKeys struct {
+	seed   maphash.Seed
+	hashes map[uint64]struct{}
+	// pending is the transaction that has added hashes and has not committed, or nil.
+	pending *bbolt.Tx
+}
+
+// maxListedKeys limits listedKeys to about 2 MiB.
+const maxListedKeys = 110_000
+
+// reset must be called when a key leaves a list.
+func (c *listedKeys) reset() { c.hashes = nil }
+
+// add reports whether a key was missing from the cache, in which case tx must list the key.
+func (c *listedKeys) add(tx *bbolt.Tx, stream evtlog.StreamName, key string) (wasMissing bool) {
+	wasRolledBack := c.pending != nil && c.pending != tx
+	if c.hashes == nil || wasRolledBack || len(c.hashes) == maxListedKeys {
+		*c = listedKeys{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}}
+	}
+	if c.pending == nil {
+		c.pending = tx
+		tx.OnCommit(func() { c.pending = nil })
+	}
+	before := len(c.hashes)
+	c.hashes[maphash.Comparable(c.seed, [2]string{string(stream), key})] = struct{}{}
+	return len(c.hashes) > before
+}
+
 // noteKeys remembers the keys of blocks for saveKeyLists. Nothing lists the keys of an internal stream.
 func (a *applier) noteKeys(stream evtlog.StreamName, keys []block.KeySpan) {
-	if len(keys) == 0 || stream.IsInternal() {
+	if stream.IsInternal() {
 		return
 	}
-	seen := a.seen[stream]
-	if seen == nil {
-		seen = make(map[string]evtid.ID, len(keys))
-		a.seen[stream] = seen
-	}
 	for _, k := range keys {
-		seen[k.Key] = k.Last
+		mayBeNew := a.store.listedKeys.add(a.tx, stream, k.Key)
+		if mayBeNew {
+			a.newKeys[stream] = append(a.newKeys[stream], block.ListedKey{Key: k.Key, ID: k.Last})
+		}
 	}
 }
 
 func (a *applier) saveKeyLists() error {
-	for stream, seen := range a.seen {
-		keys := make([]block.ListedKey, 0, len(seen))
-		for key, id := range seen {
-			keys = append(keys, block.ListedKey{Key: key, ID: id})
-		}
+	for stream, keys := range a.newKeys {
 		if err := keyListOf(a.tx, stream).add(keys); err != nil {
 			return err
 		}
 	}
-	clear(a.seen)
+	clear(a.newKeys)
 	return nil
 }
 
@@ -201,11 +225,12 @@ type listScan struct {
 	after string
 }
 
-// expiredKeys are keys of one stream that had no records above deleted when they were selected.
+// expiredKeys are keys of one stream that had no records above deleted when they were selected. unlist
+// checks them again, because a key may have received a record since.
 type expiredKeys struct {
 	stream  evtlog.StreamName
 	deleted evtid.ID
-	keys    []string
+	keys    []block.ListedKey
 }
 
 // chooseExpiredKeys continues the scan of a stream's key list, or begins a scan if more records have expired.
@@ -222,7 +247,7 @@ func (p *gcPlan) chooseExpiredKeys(tx *bbolt.Tx, stream evtlog.StreamName, delet
 			scan.after = k.Key
 			p.budget -= rowCost
 			if x.isExpired(k, deleted) {
-				expired.keys = append(expired.keys, k.Key)
+				expired.keys = append(expired.keys, k)
 				p.freedBytes += int64(len(k.Key))
 			}
 		}
@@ -234,15 +259,4 @@ func (p *gcPlan) chooseExpiredKeys(tx *bbolt.Tx, stream evtlog.StreamName, delet
 	if len(expired.keys) > 0 {
 		p.expired = append(p.expired, expired)
 	}
-}
-
-// unlistExpired checks each key again, because the key may have received a record since it was selected.
-func (store *Store) unlistExpired(tx *bbolt.Tx, e expiredKeys) error {
-	list, x := keyListOf(tx, e.stream), store.filteredKeyIndex(tx, e.stream)
-	for _, key := range e.keys {
-		if err := list.unlist(x, key, e.deleted); err != nil {
-			return err
-		}
-	}
-	return nil
 }

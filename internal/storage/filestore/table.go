@@ -117,6 +117,34 @@ func (t table) Put(key, value []byte) error {
 	return t.rows.Put(key, t.withLink(key, value, c.next.key))
 }
 
+// PutMissing adds a row for each of the ascending keys that has none. Unlike a series of calls of Put, it
+// writes adjacent new rows only once.
+func (t table) PutMissing(keys [][]byte, value func(i int) []byte) error {
+	c := t.Cursor()
+	for i := 0; i < len(keys); {
+		_, belowValue := c.Below(keys[i])
+		above := c.next.key
+		if bytes.Equal(above, keys[i]) {
+			i++
+			continue
+		}
+		if err := t.replace(c.row, belowValue, keys[i]); err != nil {
+			return err
+		}
+		isInGap := func(i int) bool { return i < len(keys) && (above == nil || bytes.Compare(keys[i], above) < 0) }
+		for ; isInGap(i); i++ {
+			next := above
+			if isInGap(i + 1) {
+				next = keys[i+1]
+			}
+			if err := t.rows.Put(keys[i], t.withLink(keys[i], value(i), next)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Delete deletes a row, if it exists.
 func (t table) Delete(key []byte) error {
 	c := t.Cursor()
