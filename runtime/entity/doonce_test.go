@@ -260,6 +260,16 @@ func TestDoOnceDeduplicatesAfterUncertainOutcome(t *testing.T) {
 	}
 }
 
+func TestRetryIsNotRefusedWhileTheOriginalIsOnItsWay(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	p.DelayFirstAppend()
+	if _, err := p.DoOnce(t.Context(), "ada", "r1", deposit(1)); !isUncertain(err) {
+		t.Fatalf("the error is %v, want an uncertain outcome", err)
+	}
+	p.wantDuplicate("ada", "r1", withdraw(1))
+}
+
 func TestOnlyCallsWithEventsInAnAppendAreUncertain(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/entitylog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 type countingLog struct {
@@ -31,6 +32,29 @@ func (es *Entities[S, E]) CountAppends() *atomic.Int64 {
 	log := &countingLog{Log: es.log}
 	es.log = log
 	return &log.appends
+}
+
+// delayingRuntime leaves its first append in the queue until the second one arrives.
+type delayingRuntime struct {
+	entitylog.Runtime
+	appends []*redislog.AtomicRequest
+}
+
+func (r *delayingRuntime) AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (evtlog.ID, bool, error) {
+	r.appends = append(r.appends, a)
+	switch len(r.appends) {
+	case 1:
+		return evtlog.ID{}, false, &evtlog.UncertainError{Err: context.DeadlineExceeded}
+	case 2:
+		r.Runtime.AppendAtomic(ctx, r.appends[0])
+	}
+	return r.Runtime.AppendAtomic(ctx, a)
+}
+
+// DelayFirstAppend makes the first append uncertain, and writes it just before the second one.
+func (es *Entities[S, E]) DelayFirstAppend() {
+	parts := es.log.(*streamLog).stream
+	parts.Runtime = &delayingRuntime{Runtime: parts.Runtime}
 }
 
 // idAtSecond returns an ID that is n seconds newer than an arbitrary time.
