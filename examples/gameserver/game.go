@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -105,7 +106,8 @@ func (g *game) payPrize(ctx context.Context, d evtlog.Delivery, e event) error {
 	}
 	if end.Winner != "" {
 		prize := won{Round: d.Key(), Coins: end.Score}
-		if _, err := g.players.DoFor(ctx, end.Winner, d, "prize", receive(prize)); err != nil {
+		_, err := g.players.DoFor(ctx, end.Winner, d, "prize", receive(prize))
+		if err != nil && !errors.Is(err, evtlog.ErrErased) {
 			return err
 		}
 	}
@@ -121,6 +123,9 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 	}
 	message := beaten{To: guess.Beats, Round: d.Key(), By: guess.Player, Score: guess.Score}
 	result, err := g.players.DoFor(ctx, message.To, d, "notify", receive(message))
+	if errors.Is(err, evtlog.ErrErased) {
+		return nil
+	}
 	if len(result.Events) > 0 {
 		g.announce(ctx, d.Key(), message)
 	}

@@ -56,7 +56,7 @@ func (p player) join() ([]playerEvent, error) {
 }
 
 // receive returns a command that stores e. The command ignores an unknown player, so that a
-// redelivered record cannot recreate a player who was erased.
+// later prize or message cannot recreate a player who was erased.
 func receive(e playerEvent) func(player) ([]playerEvent, error) {
 	return func(p player) ([]playerEvent, error) {
 		if !p.Joined {

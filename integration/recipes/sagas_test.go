@@ -196,7 +196,7 @@ func TestRedeliveredTransferDoesNotRecreateAnErasedAccount(t *testing.T) {
 	evtlogtest.Drain(t, rt)
 
 	records, dead := evtlogtest.Records(t, stream), evtlogtest.Records(t, stream.Dead())
-	if len(records) != 2 || len(dead) != 1 {
-		t.Errorf("got the records %v and the dead letters %v, want ada's two records and one dead letter", records, dead)
+	if len(records) != 2 || len(dead) != 0 {
+		t.Errorf("got the records %v and the dead letters %v, want ada's two records and no dead letter", records, dead)
 	}
 }

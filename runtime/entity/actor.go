@@ -169,6 +169,7 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 	if err := h.markRetries(t.ctx, t.calls); err != nil {
 		return err
 	}
+	h.markErased(t.calls)
 	if err := d.addAll(t.calls); err != nil {
 		e.reportIfPanic(h.key, err)
 		return errRedraft

@@ -53,12 +53,11 @@ var (
 // effect within one call of the handler, unless the first has failed. DoFor also rejects a delivery
 // from a dead-letter stream, because the original record may already have had its effect.
 //
-// Effects are remembered only in the key's own records, which has two consequences:
+// If decide returns an error or no events, nothing is remembered, and a redelivery runs decide again.
+// To make a refusal final, return it as an event.
 //
-//   - If decide returns an error or no events, a redelivery runs decide again. To make a refusal
-//     final, return it as an event.
-//   - An erased key forgets its effects, so a redelivery would recreate the key. If you erase keys,
-//     make decide refuse a key that has not been created by another command.
+// An effect remains a duplicate after its key has been erased or removed. Only a record that is newer
+// than the erasure can start the key again.
 //
 // The stream of d must be open in the same runtime. For streams with an archive, whatever their
 // durability setting, DoFor waits until d is archived before it calls decide, and until the effect
@@ -67,6 +66,8 @@ var (
 //
 // DoFor is safe to retry after any error. In addition to the errors of Do, it returns:
 //
+//   - [evtlog.ErrErased]: the key was erased or removed after d was appended, and d has not had its
+//     effect. Returning this error from the handler dead-letters d immediately.
 //   - [evtlog.ErrGap]: d is so old that an earlier effect may have been trimmed or lost. A retry
 //     cannot succeed, so return [evtlog.Dead] from the handler instead of this error.
 //   - [evtlog.ErrNotArchived]: d is no longer in its stream, for example because Redis lost it.

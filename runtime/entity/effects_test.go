@@ -409,19 +409,6 @@ func TestEntityForgetsAnUndoneEffectBeforeAPlainAppend(t *testing.T) {
 	p.wantBalance("ada", 2)
 }
 
-func TestDoForRecreatesAnErasedKeyUnlessTheCommandRefuses(t *testing.T) {
-	t.Parallel()
-	p := onTestClock(t, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Batch(10_000)}, config{})
-	d := evtlogtest.Delivery(streamName)
-	p.creditAll(d)
-	p.erase("ada")
-	_, err := p.DoFor(t.Context(), "ada", d, "credit", withdraw(1))
-	wantError(t, err, errNoFunds)
-	p.wantBalance("ada", 0)
-	p.creditAll(d)
-	p.wantBalance("ada", 1)
-}
-
 func TestDoForReturnsErrGapIfTheEffectMayHaveBeenRemoved(t *testing.T) {
 	t.Parallel()
 	stream := runtime.StreamConfig{Name: streamName, Archive: evtlogtest.NewArchive(), Retention: evtlog.Keep{For: day, Exact: true}}

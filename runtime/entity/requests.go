@@ -32,6 +32,9 @@ const (
 // command's last record, where readers of the stream can see it. A key remembers every request within
 // StreamConfig.IdempotencyWindow (five minutes by default), and the 1,000 requests before those,
 // whatever their age.
+//
+// If the key was erased or removed after the earlier call, DoOnce returns [evtlog.ErrErased]. A new
+// request starts the key again.
 func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (Result[S, E], error) {
 	if decide == nil {
 		return Result[S, E]{}, es.failure(key, errNoDecide)

@@ -40,9 +40,10 @@ func (h *history[S, E]) checkTombstone(ctx context.Context, version evtlog.ID) e
 }
 
 // confirmTombstone returns [redislog.ErrNewTombstones] if an erasure has begun since checkTombstone, because a
-// replay may then have found only a part of the key's records.
+// replay may then have found only a part of the key's records. An empty key is always checked, because another
+// process may have created and erased it, and a retry must then find its request in the tombstone.
 func (h *history[S, E]) confirmTombstone(ctx context.Context) error {
-	if !h.hasUnconfirmedReplay {
+	if !h.hasUnconfirmedReplay && h.count > 0 {
 		return nil
 	}
 	if err := h.log.ConfirmTombstones(ctx, h.tombstoneVersion); err != nil {
