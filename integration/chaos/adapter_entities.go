@@ -58,6 +58,10 @@ func (s *system) command(ctx context.Context, e entry) entry {
 		var result entity.Result[account, posting]
 		result, err = s.accounts.DoOnce(ctx, e.Key, e.IdempotencyKey, decide)
 		reply.Duplicate = result.Duplicate
+		reply.Erased = errors.Is(err, evtlog.ErrErased)
+		if result.Duplicate && len(result.Events) == 1 {
+			reply.Original = result.Events[0].Body
+		}
 	}
 	reply.Reply, _ = replyOf(err, id{})
 	if errors.Is(err, errDeclined) {

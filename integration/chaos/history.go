@@ -146,6 +146,10 @@ type entry struct {
 	Payload   string `json:"payload,omitempty"`
 	Duplicate bool   `json:"repeated,omitempty"`
 	Mismatch  bool   `json:"mismatch,omitempty"`
+	// Original is the body of the posting that a duplicate command has returned. Erased is true if a
+	// command was refused because the posting of its request ID was erased.
+	Original string `json:"original,omitempty"`
+	Erased   bool   `json:"erased,omitempty"`
 	// InjectedFailure is how a command to an entity is made to fail; Count is the command's amount.
 	// Seen is the state that a read or a declined command observed. Gap is true if the call failed
 	// because records of its key are missing.

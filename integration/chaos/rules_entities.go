@@ -161,7 +161,7 @@ func repliesAreTrue(l ledger) (found []violation) {
 }
 
 // requestsCountOnce checks that the commands with one request ID write one posting, and that those
-// after it are duplicates.
+// after it return that posting, or fail if it was erased.
 func requestsCountOnce(l ledger) (found []violation) {
 	for _, calls := range l.idempotentCalls() {
 		written := slices.DeleteFunc(slices.Clone(calls), func(e entry) bool { return !l.has(e.Body) })
@@ -171,8 +171,12 @@ func requestsCountOnce(l ledger) (found []violation) {
 			switch {
 			case decided && slices.ContainsFunc(written, func(first entry) bool { return l.knewOf(e, first) }):
 				v.text = e.Body + " was decided, and the log had a posting with its request id"
-			case e.Duplicate && !slices.ContainsFunc(calls, func(first entry) bool { return l.mayBeRepeated(first, e) }):
-				v.text = e.Body + " says that it is a repeat, and no command had written a posting"
+			case e.Duplicate && !slices.ContainsFunc(calls, func(first entry) bool { return first.Body == e.Original && l.mayBeRepeated(first, e) }):
+				v.text = fmt.Sprintf("%s is a duplicate of %q, which had not written a posting with its request ID", e.Body, e.Original)
+			case (decided || e.Reply == ok) && slices.ContainsFunc(calls, func(first entry) bool { return l.wasErasedBefore(first, e) }):
+				v.text = e.Body + " was accepted or declined, although the posting of its request ID had been erased"
+			case e.Erased && !slices.ContainsFunc(calls, func(first entry) bool { return l.mayBeRepeated(first, e) && l.mayBeErased(first, e.Ended) }):
+				v.text = e.Body + " was refused as erased, although no posting of its request ID had been erased"
 			default:
 				continue
 			}
@@ -180,6 +184,12 @@ func requestsCountOnce(l ledger) (found []violation) {
 		}
 	}
 	return found
+}
+
+// wasErasedBefore reports whether an erasure has certainly found the posting of first, and ended before retry began.
+func (l ledger) wasErasedBefore(first, retry entry) bool {
+	erasure, certain := l.erasureOf(first)
+	return certain && erasure.Ended < retry.Began && !first.Duplicate && !l.mayBeForgotten(first, erasure.Ended)
 }
 
 // knewOf reports whether the command e should have seen the posting of the command first.
@@ -244,7 +254,7 @@ func (l ledger) whyNotCurrent(e entry) string {
 // calls.
 func callsSucceed(l ledger) (found []violation) {
 	for _, e := range l.all(inspected, appended) {
-		if e.Reply == ok || e.Reply == declined || e.InjectedFailure != "" || l.inDoubt(e.Key) {
+		if e.Reply == ok || e.Reply == declined || e.Erased || e.InjectedFailure != "" || l.inDoubt(e.Key) {
 			continue
 		}
 		if l.meetsErasure(e) || e.Gap && l.mayBeErased(entry{Key: e.Key}, e.Ended) {

@@ -37,13 +37,16 @@ func (s *ledgerScene) play(steps string) {
 	s.add(entry{What: assigned, By: "keeper", Job: &job{Archive: "file", ArchiveBatch: 20}})
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
-			"post":            func() { s.post(entry{Reply: ok}, s.state(), 10) },
-			"post-stale":      func() { s.post(entry{Reply: ok}, s.states[len(s.states)-2], 1) },
-			"post-once":       func() { s.post(entry{Reply: ok, IdempotencyKey: "x"}, s.state(), 1) },
-			"commit":          s.useCommit,
-			"post-uncertain":  func() { s.post(entry{Reply: uncertain}, s.state(), 1) },
-			"post-rejected":   func() { s.post(entry{Reply: rejected}, s.state(), 1) },
-			"repeat":          func() { call(entry{What: appended, Reply: ok, IdempotencyKey: "x", Duplicate: true}) },
+			"post":           func() { s.post(entry{Reply: ok}, s.state(), 10) },
+			"post-stale":     func() { s.post(entry{Reply: ok}, s.states[len(s.states)-2], 1) },
+			"post-once":      func() { s.post(entry{Reply: ok, IdempotencyKey: "x"}, s.state(), 1) },
+			"commit":         s.useCommit,
+			"post-uncertain": func() { s.post(entry{Reply: uncertain}, s.state(), 1) },
+			"post-rejected":  func() { s.post(entry{Reply: rejected}, s.state(), 1) },
+			"repeat": func() {
+				call(entry{What: appended, Reply: ok, IdempotencyKey: "x", Duplicate: true, Original: first.Body})
+			},
+			"refuse-erased":   func() { call(entry{What: appended, Reply: rejected, IdempotencyKey: "x", Erased: true}) },
 			"decline-repeat":  func() { call(entry{What: appended, Reply: declined, IdempotencyKey: "x", Seen: s.state()}) },
 			"decline":         func() { call(entry{What: appended, Reply: declined, Seen: s.state()}) },
 			"decline-stale":   func() { call(entry{What: appended, Reply: declined, Seen: s.states[len(s.states)-2]}) },
@@ -85,6 +88,9 @@ func TestRulesOfEntities(t *testing.T) {
 		{oneRequest, "post-once repeat", "post-once post-once"},
 		{oneRequest, "decline-repeat post-once", "post-once archive flush decline-repeat"},
 		{oneRequest, "post-once repeat flush gone", "decline-repeat repeat"},
+		{oneRequest, "post-once post repeat", "post post-once repeat"},
+		{oneRequest, "post-once erase gone refuse-erased", "post-once erase gone post-once"},
+		{oneRequest, "post-once flush gone erase post-once", "post-once refuse-erased"},
 		{currentStates, "post decline", "post decline-stale"},
 		{currentStates, "state-empty post state", "post archive flush state-empty"},
 		{currentStates, "post state erase gone", "post erase gone state"},
