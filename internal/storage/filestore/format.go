@@ -19,7 +19,7 @@ var (
 	bucketChains    = []byte("chains") // sequence divisible by ChainInterval → chain up to it
 	bucketFloors    = []byte("floors") // stream → floor, checksum
 	bucketKeys      = []byte("places") // stream, 0, end of a run, hash and ID of the last posting → postings, checksum
-	bucketKeyList   = []byte("keys")   // stream, 0, record key → an ID at or below the key's last record, checksum
+	bucketKeyList   = []byte("names")  // stream, 0, record key → an ID at or below the key's last record, checksum
 	bucketUnindexed = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState     = []byte("state")  // the keys below
 
