@@ -41,12 +41,11 @@ func TestALoadFromTheBucketIsNotRepeated(t *testing.T) {
 	for _, key := range keys {
 		p.wantRebuild(key, 3, 3)
 	}
-	p.do("ada", deposit(1))
 
-	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	srv.Do("XTRIM", "emq:{bank}:stream:accounts", "MAXLEN", "0")
 	check(t, os.RemoveAll(bucket))
 	other.wantRebuild("bob", 3, 0)
+	other.do("ada", deposit(1))
 	other.wantRebuild("ada", 4, 1)
 
 	other.fill("new", 3)

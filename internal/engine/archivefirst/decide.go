@@ -101,6 +101,6 @@ func (d *decision) last(a *redislog.AtomicRequest, v redislog.Verification) (las
 	if !v.Through().Less(atMost) {
 		return v.Last.ID, true
 	}
-	mayBeRemoved := !a.IfLast.IsZero() && !d.dropped.Less(*a.IfLast)
+	mayBeRemoved := !a.IfLast.IsZero() && !d.dropped.Less(*a.IfLast) && !a.HasVerifiedLast()
 	return *a.IfLast, !mayBeRemoved && !a.ReadThrough.Less(atMost)
 }

@@ -67,7 +67,7 @@ type AtomicRequest struct {
 	Key string
 	// ReadThrough, if not zero, is a watermark up to which the caller has just read the archive, without finding a
 	// record of Key after IfLast. It can avoid the outcome [Verify], which would make the caller search the archive
-	// again. The script uses it only for the first append to a key.
+	// again. The script uses it only if [AtomicRequest.HasVerifiedLast] is true.
 	ReadThrough evtid.ID
 	// IfTombstones, if not nil, must equal [State.Tombstones]. It requires IfLast.
 	IfTombstones *evtid.ID
@@ -205,6 +205,15 @@ func (c *atomicCalls) canAdd(a *AtomicRequest) bool {
 	return c.records+len(a.Records) <= maxCallRecords
 }
 
+// HasVerifiedLast reports whether IfLast is certainly the key's last record up to ReadThrough. An archived
+// record may have been erased since the caller's read, unless IfTombstones rules that out.
+func (a *AtomicRequest) HasVerifiedLast() bool {
+	if a.ReadThrough.IsZero() || a.ReadThrough.Less(*a.IfLast) {
+		return false
+	}
+	return a.IfLast.IsZero() || a.IfTombstones != nil
+}
+
 // conditionKeyword returns the argument of atomic.lua that announces IfLast.
 func (a *AtomicRequest) conditionKeyword() string {
 	if a.IfTombstones == nil {
@@ -219,8 +228,8 @@ func (w *Writer) condition(a *AtomicRequest, v Verification) string {
 	switch {
 	case v.isValid(w, w.epoch):
 		return expected + v.through + paddedEntryID(v.Last.ID)
-	case a.IfLast.IsZero() && !a.ReadThrough.IsZero():
-		return expected + paddedEntryID(a.ReadThrough) + paddedEntryID(evtid.ID{})
+	case a.HasVerifiedLast():
+		return expected + paddedEntryID(a.ReadThrough) + expected
 	}
 	return expected
 }
