@@ -106,7 +106,10 @@ func (h *history[S, E]) settleAppends(ctx context.Context, calls []*call[S, E]) 
 // markRetries determines for each DoOnce call whether the key's records contain its request.
 func (h *history[S, E]) markRetries(ctx context.Context, calls []*call[S, E]) error {
 	for _, c := range calls {
-		if c.request == nil || c.draftErr != nil {
+		if c.request == nil {
+			continue
+		}
+		if c.draftErr != nil { // the call has already failed on this state
 			continue
 		}
 		if err := h.readOmittedRequests(ctx); err != nil {
@@ -258,5 +261,8 @@ func (d *draft[S, E]) dependsOnDraft(c *call[S, E]) bool {
 		return false
 	}
 	events, err := c.decide(*mustCopy(d.base.state))
-	return err != nil || len(events) == 0
+	if err != nil {
+		return true
+	}
+	return len(events) == 0
 }
