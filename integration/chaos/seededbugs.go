@@ -167,8 +167,9 @@ var sourceBugs = map[string]sourceBug{
 	// An entity refuses, and answers a read, without asking the log.
 	"unconfirmed": {currentStates, "runtime/entity/actor.go", "last != h.last", "!ON && TEXT"},
 	// An entity takes the last ID of a conflict, and does not read the records before it.
-	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.endWrite(t)", `TEXT
+	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "h.lastRecord(), d.records)", `TEXT
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
+		e.queues.endWrite(t)
 		h.last = conflict.Last
 		return errRedraft
 	}`},
