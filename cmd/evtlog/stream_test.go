@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestStreamTrim(t *testing.T) {
@@ -93,4 +94,18 @@ func TestStreamListIncludesStreamsThatRedisHasLost(t *testing.T) {
 	if listed := o.run("stream list --queue other -o jsonl", true, ""); len(listed) > 0 {
 		t.Errorf("another queue contains %v", listed)
 	}
+}
+
+func TestErasePreviewCountsUnhandledRecords(t *testing.T) {
+	t.Parallel()
+	s, rt := startShopProgram(t, "")
+	preview := func() {
+		t.Helper()
+		for _, group := range []string{"audit", "mail"} { // with two dead letters, and with two pending records
+			wantExit(t, exitOK, "group "+group+" has not handled 2 of the records", "", "erase", "shop/orders", "order-1", "order-42", "--dry-run", "--data", s.dir)
+		}
+	}
+	preview()
+	noError(t, rt.Stop(wait.Context(t)))
+	preview()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/redis/testclock"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
@@ -162,6 +163,42 @@ func TestFinishedKeyWaitsForGroupsAndDeadLetters(t *testing.T) {
 				t.Errorf("%d removals are delayed, want none", stats.RemovalsDelayed)
 			}
 		})
+	}
+}
+
+func TestFinishedKeyWaitsForADelayedGroup(t *testing.T) {
+	t.Parallel()
+	b := startFinishing(t, runtime.Commit, keepFor(day))
+	evtlogtest.Consume(t, b.stream.Group("survey"), acceptAll, runtime.ConsumerConfig{Delay: 5 * day})
+	b.set("ada", finishedBell)
+	b.wantKeysAfter(4*day, "ada")
+	b.wantKeysAfter(2 * day)
+}
+
+func TestNeedsIncludeGroupsOfOtherClientsAndLostGroups(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	b := &finishingBells{bells: startBells(t, startRuntime(t, srv.URL(), commitTo(evtlogtest.NewArchive())), bellConfig{})}
+	b.consume(acceptAll)
+	b.set("ada", finishedBell)
+	check(t, b.stream.ArchiveAndTrim(wait.Context(t)))
+	id, key := evtlogtest.Records(t, b.stream)[0].ID, b.stream.Name().Key()
+	for _, step := range []struct {
+		command []string
+		want    string
+	}{
+		{[]string{"XGROUP", "CREATE", key, "python", "0"}, "map[mail:1 python:1]"},
+		{[]string{"XREADGROUP", "GROUP", "python", "worker", "STREAMS", key, ">"}, "map[mail:1 python:1]"},
+		{[]string{"XACK", key, "python", id.Entry()}, "map[mail:1]"},
+		{[]string{"XGROUP", "DESTROY", key, "mail"}, "map[mail:1]"},
+		{[]string{"FLUSHALL"}, "map[mail:1]"},
+	} {
+		srv.Do(step.command...)
+		needs, err := runtime.Unstable{}.Needs(wait.Context(t), b.stream)
+		check(t, err)
+		if got := fmt.Sprint(needs.Unhandled([]evtlog.ID{id})); got != step.want {
+			t.Fatalf("after %v, the unhandled records are %s, want %s", step.command, got, step.want)
+		}
 	}
 }
 
