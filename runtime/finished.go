@@ -28,6 +28,9 @@ func (rt *Runtime) drainRemovals(ctx context.Context) error {
 		if remover == nil {
 			continue
 		}
+		if err := s.archiver.Flush(ctx); err != nil { // the groups' positions end at the published watermark
+			return err
+		}
 		if err := s.tiers().Upload(ctx); err != nil { // a key is removed only once it has left the archive
 			return err
 		}
