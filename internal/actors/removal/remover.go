@@ -127,21 +127,19 @@ func (r *Remover) runCycle(ctx context.Context, self *supervise.Self) error {
 		r.delayed.Store(int64(p.delayed))
 		err = r.remove(ctx, p.free)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		err = fmt.Errorf("cannot remove the finished keys of %s: %w", r.cfg.Stream, err)
 		self.Report(err)
-	case p.delayed > 0:
-		self.Report(fmt.Errorf("the removal of %s is delayed: %w", countKeys(p.delayed), p.reason))
-	default:
-		self.Report(nil)
+		self.After(shortInterval, tick{})
+		return err
 	}
-	next := Interval
-	if err != nil || p.postponed {
-		next = shortInterval
+	self.Report(p.delay())
+	if p.postponed {
+		self.After(shortInterval, tick{})
+	} else {
+		self.After(Interval, tick{})
 	}
-	self.After(next, tick{})
-	return err
+	return nil
 }
 
 // plan lists the keys to remove now, and counts those that are old enough but have to wait.
@@ -151,6 +149,14 @@ type plan struct {
 	reason  error
 	// postponed is true if the policy allows no removal yet.
 	postponed bool
+}
+
+// delay returns the error that the actor's health reports, or nil.
+func (p plan) delay() error {
+	if p.delayed == 0 {
+		return nil
+	}
+	return fmt.Errorf("the removal of %s is delayed: %w", countKeys(p.delayed), p.reason)
 }
 
 func (r *Remover) plan(ctx context.Context) (plan, error) {
@@ -226,7 +232,7 @@ func (r *Remover) remove(ctx context.Context, batch []candidate) error {
 	r.release(batch, removed)
 	if len(removed) > 0 {
 		r.removed.Add(int64(len(removed)))
-		r.cfg.Logger.Info("finished keys removed", "stream", r.cfg.Stream, "keys", len(removed))
+		r.cfg.Logger.Info("finished keys removed", "stream", r.cfg.Stream, "count", len(removed))
 	}
 	return nil
 }
