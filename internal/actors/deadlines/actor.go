@@ -300,7 +300,7 @@ func (w *worker) start(id evtlog.ID) {
 
 func (w *worker) finish(u *wakeUp) {
 	w.slots.remove(u, time.Now())
-	// Drop the timer only after two ErrGap results in a row. The first can be temporary, because Redis may
+	// Stop retrying only after two ErrGap results in a row. The first can be temporary, because Redis may
 	// have lost records in the middle of the entity's read.
 	hasLastingGap := errors.Is(u.err, evtlog.ErrGap) && errors.Is(u.index.failures[u.id].last, evtlog.ErrGap)
 	isDueForRemoval := u.woken.FinishedKey != "" && u.woken.Next <= w.cfg.Now().UnixMilli()
@@ -311,8 +311,9 @@ func (w *worker) finish(u *wakeUp) {
 		u.index.succeed(u.id, u.woken)
 		w.warnIfUnknown(u)
 	case hasLastingGap:
-		w.cfg.Logger.Warn("deadline dropped, because earlier records of its key were removed", "stream", w.cfg.Stream, "id", u.id)
+		w.cfg.Logger.Warn("timer suspended until the next start, because records of its key are missing", "stream", w.cfg.Stream, "id", u.id)
 		u.index.remove(u.id)
+		u.index.kept[u.id] = true // a repair may bring the records back
 	default:
 		u.index.fail(u.id, u.err, w.cfg.Now())
 	}
