@@ -55,7 +55,7 @@ func seal(group, footer []byte) []byte {
 func withPage(column int, count int32, encoding format.Encoding, data []byte, change func(*format.PageHeader)) []byte {
 	packed := must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))).EncodeAll(data, nil)
 	h := format.PageHeader{Type: format.DataPageV2, UncompressedPageSize: int32(len(data)), CompressedPageSize: int32(len(packed))}
-	h.DataPageHeaderV2 = thrift.New(format.DataPageHeaderV2{NumValues: count, NumRows: count, Encoding: encoding})
+	h.DataPageHeaderV2 = thrift.New(format.DataPageHeaderV2{NumValues: count, NumRows: 4, Encoding: encoding})
 	change(&h)
 	p, page := takeApart(), append(marshal(&h), packed...)
 	g := &p.meta.RowGroups[0]
@@ -106,6 +106,7 @@ func TestCraftedFilesAreRejected(t *testing.T) {
 		"two billion values":       layouts(math.MaxInt32, series(math.MaxInt32, 0, 0), asIs),
 		"two billion lengths":      layouts(4, series(math.MaxInt32, 0, 0), asIs),
 		"a text beyond the page":   layouts(4, series(4, 1<<30, 0), asIs),
+		"pages that are unaligned": layouts(4, append(series(4, 1, 0), "ksru"...), func(h *format.PageHeader) { h.DataPageHeaderV2.V.NumRows = 3 }),
 		"more rows than ids":       layouts(5, series(5, 0, 0), asIs),
 		"more fields than values":  layouts(4, append(series(4, 1, 0), "kkkk"...), asIs),
 		"prefixes that ever grow":  withPage(columnID, 1<<20, format.DeltaByteArray, slices.Concat(series(1<<20, 0, 1), series(1<<20, 1, 0), make([]byte, 1<<20)), asIs),

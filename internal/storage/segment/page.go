@@ -97,15 +97,32 @@ type page struct {
 	compressed         []byte
 }
 
+// pageHeader is the part of [format.PageHeader] that the decoder needs. That type's optional fields
+// are slow to decode, and a read by key decodes the header of each page that it skips.
+type pageHeader struct {
+	Type                 format.PageType `thrift:"1,required"`
+	UncompressedPageSize int32           `thrift:"2,required"`
+	CompressedPageSize   int32           `thrift:"3,required"`
+	V2                   struct {
+		NumValues                  int32           `thrift:"1,required"`
+		NumNulls                   int32           `thrift:"2,required"`
+		NumRows                    int32           `thrift:"3,required"`
+		Encoding                   format.Encoding `thrift:"4,required"`
+		DefinitionLevelsByteLength int32           `thrift:"5,required"`
+		RepetitionLevelsByteLength int32           `thrift:"6,required"`
+		IsCompressed               bool            `thrift:"7,optional"`
+	} `thrift:"8,required"`
+}
+
 // cutPage returns the first page of a column chunk, and the rest. It skips the repetition and
 // definition levels, because the layout column already tells which values belong to each row.
 func cutPage(chunk []byte) (first page, rest []byte, err error) {
-	var h format.PageHeader
+	var h pageHeader
 	rest, err = decodeThrift(chunk, &h)
 	if err != nil {
 		return page{}, nil, err
 	}
-	v2 := h.DataPageHeaderV2.V
+	v2 := h.V2
 	levels, end := int64(v2.RepetitionLevelsByteLength)+int64(v2.DefinitionLevelsByteLength), int64(h.CompressedPageSize)
 	if h.Type != format.DataPageV2 || levels < 0 || levels > end || end > int64(len(rest)) {
 		return page{}, nil, errPage
@@ -117,11 +134,11 @@ func cutPage(chunk []byte) (first page, rest []byte, err error) {
 }
 
 // pageReader decodes the pages of text columns.
-type pageReader struct {
-	memory budget
-	// buffer is reused for each page.
-	buffer []byte
-}
+type pageReader struct{ memory budget }
+
+// pageBuffers holds buffers for decompression. A read by key decodes so little that allocating its own
+// buffer would be a large part of its cost.
+var pageBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // appendValues decodes a column chunk and appends its non-null values. Values from the same page
 // share one allocation.
@@ -148,7 +165,9 @@ func (p *pageReader) appendPage(values []string, from page) ([]string, error) {
 	if err := p.memory.take(count * valueBytes); err != nil {
 		return nil, err
 	}
-	data, err := p.decompress(from)
+	buffer := pageBuffers.Get().(*[]byte)
+	defer pageBuffers.Put(buffer)
+	data, err := p.decompress(from, buffer)
 	if err != nil {
 		return nil, err
 	}
@@ -161,15 +180,13 @@ func (p *pageReader) appendPage(values []string, from page) ([]string, error) {
 	return nil, errPage
 }
 
-// decompress returns the encoded values of a page.
-func (p *pageReader) decompress(from page) ([]byte, error) {
+// decompress returns the encoded values of a page in buffer, which it grows if necessary.
+func (p *pageReader) decompress(from page, buffer *[]byte) ([]byte, error) {
 	if err := p.memory.take(from.size); err != nil {
 		return nil, err
 	}
-	const spare = 16 // lets zstd use its faster routines, which copy 16 bytes at a time
-	room := int(from.size) + spare
-	p.buffer = slices.Grow(p.buffer[:0], room)
-	return decompressor().DecodeAll(from.compressed, p.buffer[:0:room])
+	*buffer = slices.Grow((*buffer)[:0], int(from.size))
+	return decompressor().DecodeAll(from.compressed, (*buffer)[:0:from.size])
 }
 
 // appendStrings decodes DELTA_LENGTH_BYTE_ARRAY, which stores all lengths followed by the
