@@ -66,7 +66,8 @@ func withAccounts(ctx context.Context, dir string, f func(*runtime.Stream) error
 		return err
 	}
 	defer func() { err = errors.Join(err, rt.Stop(context.WithoutCancel(ctx))) }()
-	log, err := rt.Open(ctx, runtime.StreamConfig{Name: agedStream})
+	// The records stand for old ones, so a restart must not scan them for idempotency keys.
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: agedStream, IdempotencyWindow: time.Second})
 	if err != nil {
 		return err
 	}
