@@ -65,7 +65,7 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 // newEntityParts collects what package entity needs from the stream.
 func (s *Stream) newEntityParts() *entitylog.Parts {
 	return &entitylog.Parts{
-		Runtime: entityRuntime{s}, Name: s.name, Commit: s.cfg.Durability == Commit, Expire: s.cfg.Expire,
+		Runtime: entityRuntime{s}, Name: s.name, Commit: s.cfg.Durability == Commit, Expire: s.cfg.Expire, Memory: &s.rt.entityMemory,
 		Redis: s.redis, Archive: s.archive, ExternalArchive: s.archive == nil && s.recovery.IsArchived(),
 		AwaitReadable: s.recovery.AwaitReadable, Reader: s.reader, Waiters: s.waiters, Copies: &s.rt.copies, Snapshots: s.rt.snapshotStore(),
 		Logger: s.rt.cfg.Logger, Now: s.rt.Now, ReplayCheck: s.rt.failTest, IdempotencyWindow: s.idempotencyWindow(),

@@ -73,6 +73,7 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 		e.failUnanswered(q.key, t, err)
 	}
 	e.reportIfPanic(q.key, err)
+	e.queues.resize(q, e.history.estimateBytes()) // while the entity is busy, so that it does not evict itself
 	more := e.queues.endTurn(q, e.failure)
 	if more {
 		c.Send(c.Self(), q)

@@ -222,6 +222,8 @@ type layout struct {
 	// cacheFields contains the indices of a protobuf message's caches, which are zero in a copy. proto.Clone
 	// would not preserve which pointers to nested messages are equal.
 	cacheFields []int
+	// measuredFields is like deepFields, but includes the fields that contain strings.
+	measuredFields []int
 }
 
 // layouts caches the results of layoutOf by type.
@@ -246,15 +248,20 @@ func newLayout(t reflect.Type) layout {
 	case reflect.Array:
 		return layout{plain: layoutOf(t.Elem()).plain}
 	case reflect.Struct:
-		var deep, caches []int
+		var deep, caches, measured []int
 		for i := range t.NumField() {
 			if eventjson.IsMessageCache(t, t.Field(i)) {
 				caches = append(caches, i)
-			} else if !layoutOf(t.Field(i).Type).plain {
+				continue
+			}
+			if !layoutOf(t.Field(i).Type).plain {
 				deep = append(deep, i)
 			}
+			if !isSelfContained(t.Field(i).Type) {
+				measured = append(measured, i)
+			}
 		}
-		return layout{plain: len(deep)+len(caches) == 0, deepFields: deep, cacheFields: caches}
+		return layout{plain: len(deep)+len(caches) == 0, deepFields: deep, cacheFields: caches, measuredFields: measured}
 	}
 	return layout{plain: true}
 }

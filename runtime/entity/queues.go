@@ -85,6 +85,8 @@ type queue[S, E any] struct {
 	busy      bool
 	idle      *list.Element // the queue's element in queues.idle, or nil while busy
 	idleSince time.Time
+	// bytes is the entity's estimated size after its latest turn. It needs no lock.
+	bytes atomic.Int64
 	// used is false while the entity has received only background calls.
 	used bool
 	// blocked is true while a command that has exceeded maxCommandTime is running.
@@ -119,6 +121,9 @@ func (t *turn[S, E]) removeCaller(cause error) {
 // reach the entity without passing through the router.
 type queues[S, E any] struct {
 	maxActive int
+	memory    *entitylog.Memory
+	// bytes is the sum of the sizes in byKey.
+	bytes atomic.Int64
 	// calls is the number of calls in progress. add increments it, and Entities.call decrements it.
 	calls atomic.Int64
 	turns sync.WaitGroup
@@ -135,8 +140,8 @@ type queues[S, E any] struct {
 	accepted, overloaded int64
 }
 
-func newQueues[S, E any](maxActive int) *queues[S, E] {
-	return &queues[S, E]{maxActive: maxActive, byKey: map[string]*queue[S, E]{}}
+func newQueues[S, E any](maxActive int, memory *entitylog.Memory) *queues[S, E] {
+	return &queues[S, E]{maxActive: maxActive, memory: memory, byKey: map[string]*queue[S, E]{}}
 }
 
 func (qs *queues[S, E]) depth() int { return int(qs.calls.Load()) }
@@ -215,6 +220,7 @@ func (qs *queues[S, E]) evictOldest() *actor.PID {
 	q := qs.oldest()
 	qs.idle.Remove(q.idle)
 	delete(qs.byKey, q.key)
+	qs.resize(q, 0)
 	return q.actor
 }
 
@@ -241,6 +247,7 @@ func (qs *queues[S, E]) restart(root *actor.RootContext) (busy []*queue[S, E]) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	qs.root = root
+	qs.memory.Join(qs)
 	for qs.idle.Len() > 0 {
 		qs.evictOldest()
 	}

@@ -8,7 +8,7 @@ import (
 func TestActiveKeyDoesNotRetainItsRecord(t *testing.T) {
 	t.Parallel()
 	record := "ada, followed by a large event"
-	q, _, err := newQueues[int, int](1).add(record[:3], &call[int, int]{})
+	q, _, err := newQueues[int, int](1, nil).add(record[:3], &call[int, int]{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,6 +72,7 @@ func (r *router[S, E]) Receive(c actor.Context) {
 	case *actor.Stopping:
 		r.workers.close()
 		r.finishAppends()
+		r.queues.releaseMemory()
 	}
 }
 

@@ -32,6 +32,7 @@ type Parts struct {
 	Reader          *logreader.Reader
 	Waiters         *confirmation.Waiters
 	Copies          *staleness.Source
+	Memory          *Memory
 	// AwaitReadable is the method of recovery.Recoverer with that name.
 	AwaitReadable func(context.Context) (redislog.State, error)
 	// Snapshots is nil if snapshots are stored in Redis.
