@@ -130,6 +130,15 @@ func (w *fixture) checkRange(after, to evtid.ID) {
 func (w *fixture) checkAll() {
 	w.t.Helper()
 	w.checkRange(evtid.ID{}, evtid.ID{})
+	var want []string
+	for _, r := range w.want {
+		want = append(want, r.Key())
+	}
+	slices.Sort(want)
+	want = slices.Compact(want)
+	if got := must(w.Keys(w.ctx, stream, "", "", archive.MaxKeys)); !slices.Equal(got, want) {
+		w.t.Fatalf("the keys are %q, want %q", got, want)
+	}
 }
 
 // restore replaces the archive by an empty one, and restores it twice.

@@ -58,6 +58,24 @@ func Example_readingWindow() {
 	// ada placed
 }
 
+func Example_readingKeys() {
+	withOrders(func(ctx context.Context, _ *runtime.Runtime, orders *runtime.Stream) error {
+		if err := appendOrders(ctx, orders); err != nil {
+			return err
+		}
+		for key, err := range orders.Keys(ctx, "", "") {
+			if err != nil {
+				return err
+			}
+			fmt.Println(key)
+		}
+		return nil
+	})
+	// Output:
+	// ada
+	// bob
+}
+
 func Example_readingFollow() {
 	withOrders(func(ctx context.Context, _ *runtime.Runtime, orders *runtime.Stream) error {
 		if err := appendOrders(ctx, orders); err != nil {
