@@ -70,8 +70,17 @@ func (c *markCache) isSet() bool {
 
 func (s *Stream) runsEntities() bool { return s.entityStats.Load() != nil }
 
-// readMark updates the cache.
+// readMark updates the cache. A process without the archive keeps a cached mark while Redis needs recovery.
 func (s *Stream) readMark(ctx context.Context) error {
+	if s.archive == nil && s.mark.isSet() {
+		state, err := s.redis.Epoch().State(ctx)
+		if err != nil {
+			return err
+		}
+		if s.redis.Epoch().NeedsRecovery(state) {
+			return evtlog.ErrRecovering
+		}
+	}
 	marked, err := s.markStore().HasEntityMark(ctx)
 	if err != nil {
 		return err

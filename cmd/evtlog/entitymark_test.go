@@ -36,6 +36,11 @@ func TestAppendToEntitiesMustBeForced(t *testing.T) {
 	wantExit(t, exitFailed, "--force", "1", "append", "shop/orders", "--data", running)
 	wantExit(t, exitOK, "", "", unmark...)
 	wantExit(t, exitOK, "EVT", "1", "append", "shop/orders", "--data", running)
+
+	wantExit(t, exitOK, "", "", "stream", "delete", "shop/orders", "--yes", "--data", restored)
+	for range 2 { // the second append follows a restart
+		wantExit(t, exitOK, "EVT", "1", "append", "shop/orders", "--data", restored)
+	}
 }
 
 func TestDoctorNamesAKeyThatCannotBeRebuilt(t *testing.T) {

@@ -3,9 +3,11 @@ package entity_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -34,6 +36,27 @@ func TestEveryDirectAppendMustBeForced(t *testing.T) {
 		}
 	}
 	p.wantBalance("ada", 4)
+}
+
+func TestADeadLetterOfAMarkedStreamCanBeRetried(t *testing.T) {
+	t.Parallel()
+	p := onTestClock(t, runtime.StreamConfig{}, config{})
+	group := p.stream.Group("mail")
+	var deliveries atomic.Int64
+	evtlogtest.Consume(t, group, func(context.Context, evtlog.Delivery) error {
+		delivery := deliveries.Add(1)
+		if delivery == 1 {
+			return evtlog.Dead("no address")
+		}
+		return nil
+	}, runtime.ConsumerConfig{})
+	p.do("ada", deposit(1))
+	evtlogtest.Drain(t, p.rt)
+	for letter, err := range group.DeadLetters(t.Context()) {
+		check(t, err)
+		check(t, group.Retry(t.Context(), letter))
+	}
+	wait.For(t, "the second delivery", func() bool { return deliveries.Load() >= 2 })
 }
 
 func waitForRejection(t *testing.T, stream *runtime.Stream) {
@@ -83,8 +106,10 @@ func TestTheMarkOfAProcessWithoutTheArchiveIsArchived(t *testing.T) {
 	archiving := startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(100)})
 	check(t, archiving.Stream(streamName).Admin().Create(wait.Context(t)))
 	check(t, startProcess(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true}, config{}).rt.Stop(wait.Context(t)))
+	writer := startRuntime(t, srv.URL(), runtime.StreamConfig{ExternalArchive: true}).Stream(streamName)
 	check(t, archiving.Stop(wait.Context(t)))
 	srv.Do("FLUSHALL")
+	wantError(t, second(writer.Append(wait.Context(t))), evtlog.ErrEntityStream)
 	reader := startRuntime(t, srv.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true}).Stream(streamName)
 	if settings, err := reader.Admin().Settings(wait.Context(t)); !settings.Entities {
 		t.Errorf("the settings are %+v, %v; want the entity mark", settings, err)
