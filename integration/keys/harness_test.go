@@ -76,9 +76,10 @@ func onBothServers(t *testing.T, test func(t *testing.T, url string)) {
 }
 
 // add appends n records without a precondition, and returns their IDs.
+// Its appends are forced, because one test uses a stream of entities.
 func add(t *testing.T, s runtime.Log, n int) (ids []evtlog.ID) {
 	t.Helper()
-	receipts, err := s.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{event}, n)...)
+	receipts, err := s.AppendBatch(runtime.ForceAppend(wait.Context(t)), slices.Repeat([][]evtlog.Field{event}, n)...)
 	check(t, err)
 	for _, r := range receipts {
 		ids = append(ids, r.ID)
@@ -111,7 +112,7 @@ func wantRecords(t *testing.T, s runtime.Log, want ...evtlog.ID) {
 
 func appendAfter(t *testing.T, s runtime.Log, last evtlog.ID) evtlog.ID {
 	t.Helper()
-	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
+	id, _, err := s.AppendAtomic(runtime.ForceAppend(wait.Context(t)), evtlog.Precondition{IfLast: &last}, event)
 	check(t, err)
 	return id
 }
