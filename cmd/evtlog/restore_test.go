@@ -8,7 +8,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
@@ -55,14 +57,22 @@ func TestRestoreSaysThatADeletedStreamStaysEmpty(t *testing.T) {
 	wantNumbers(t, 0, "--data", dir)
 }
 
-func TestRestoreNamesBothAlternativesAfterAnErasure(t *testing.T) {
+// loseArchiveAndNewestRecord leaves a bucket that lacks the second record, without a tombstone that explains why.
+func loseArchiveAndNewestRecord(t *testing.T, dir string) {
+	t.Helper()
+	operator{t, []string{"--data", dir}}.run("erase shop/orders order-1 --yes", true, "1 record,")
+	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+	tombstones := segment.Folder(evtlog.StreamName("shop/orders").Tombstones())
+	noError(t, os.RemoveAll(filepath.Join(datadir.Dir(dir).History(), tombstones)))
+}
+
+func TestRestoreNamesBothAlternativesAfterAConflict(t *testing.T) {
 	t.Parallel()
 	dir, backup, empty := t.TempDir(), filepath.Join(t.TempDir(), "backup"), t.TempDir()
 	o := operator{t, []string{"--data", dir}}
 	appendAndUpload(t, dir, 0, 2)
 	o.run("backup --to "+backup, true, "2 records")
-	o.run("erase shop/orders order-1 --yes", true, "1 record,")
-	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+	loseArchiveAndNewestRecord(t, dir)
 
 	o.run("restore --yes --from "+backup, false, "from the bucket alone")
 	o.run("restore --yes", true, "shop/orders")
@@ -80,8 +90,7 @@ func TestRestoreAdviceKeepsTheBackupOfOtherStreams(t *testing.T) {
 	appendAndUpload(t, dir, 0, 2)
 	wantExit(t, exitOK, "", "7", "append", "shop/payments", "--data", dir)
 	o.run("backup --to "+backup, true, "shop/payments")
-	o.run("erase shop/orders order-1 --yes", true, "1 record,")
-	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+	loseArchiveAndNewestRecord(t, dir)
 
 	o.run("restore --yes --from "+backup, false, `"evtlog restore shop/payments"`)
 	o.run("restore shop/payments --yes --from "+backup, false, "Restore the remaining streams")

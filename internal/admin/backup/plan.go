@@ -248,7 +248,7 @@ func sameRecord(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a
 func (c *streamCopy) checkDeleted(where string, id evtid.ID) error {
 	isSourcesBucket := len(c.present) > 0 && c.present[0].Owner == c.source.Owner
 	if !isSourcesBucket || deletedThrough(c.present, evtid.ID{}).Less(id) {
-		return fmt.Errorf("%w: %s is missing record %s, which was never stored there", ErrConflict, where, id)
+		return fmt.Errorf("%w: %s is missing record %s, and has no tombstone for its key", ErrConflict, where, id)
 	}
 	if c.target.inArchive(id) {
 		return fmt.Errorf("%w: records up to %s were deleted from bucket %s, but not from the target's archive", ErrConflict, id, c.dst.Bucket)

@@ -29,7 +29,8 @@ func (r *Repair) replaceWAL(ctx context.Context, file *filestore.Store) (holes [
 	}
 	now, _ := evtid.Before(time.Now())
 	for _, s := range streams {
-		if s.Name.IsInternal() || !s.Floor.HasRecords(s.Watermark) {
+		isUploaded := !s.Name.IsInternal() || s.Name.IsTombstones()
+		if !isUploaded || !s.Floor.HasRecords(s.Watermark) {
 			continue
 		}
 		end, err := r.continueFromBucket(ctx, file, s)
@@ -39,7 +40,7 @@ func (r *Repair) replaceWAL(ctx context.Context, file *filestore.Store) (holes [
 		if end != s.Watermark {
 			holes = append(holes, filestore.Hole{Stream: s.Name, After: s.Watermark, To: end, Recovered: true})
 		}
-		if !r.InProcessRedis {
+		if !r.InProcessRedis || s.Name.IsTombstones() { // an erasure uploads its tombstones before it removes a record
 			continue
 		}
 		gap := archive.Span{First: end.Next(), Last: evtid.Later(now, end.Next())}
