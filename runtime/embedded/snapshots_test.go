@@ -32,7 +32,7 @@ import (
 type watchedArchive struct {
 	*history.Archive
 	read        atomic.Int64
-	beforeErase func() error
+	beforeErase atomic.Pointer[func() error]
 }
 
 func (a *watchedArchive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
@@ -47,8 +47,8 @@ func (a *watchedArchive) Read(ctx context.Context, stream evtlog.StreamName, r a
 }
 
 func (a *watchedArchive) Erase(ctx context.Context, name evtlog.StreamName, through evtlog.ID, keys ...string) (int, error) {
-	if a.beforeErase != nil && name == stream {
-		if err := a.beforeErase(); err != nil {
+	if before := a.beforeErase.Load(); before != nil && name == stream {
+		if err := (*before)(); err != nil {
 			return 0, err
 		}
 	}
@@ -244,16 +244,18 @@ func TestNoSnapshotExistsWhileItsRecordsAreErased(t *testing.T) {
 	dir := dirWithSnapshot(t)
 	c := startCounters(t, dir)
 	interrupted := errors.New("interrupted")
-	c.archive.beforeErase = func() error {
-		check(t, c.count(wait.Context(t), 1000))
+	c.archive.beforeErase.Store(new(func() error {
+		if err := c.count(wait.Context(t), 1000); !errors.Is(err, evtlog.ErrUnavailable) {
+			t.Errorf("a command during the erasure returned %v", err)
+		}
 		return interrupted
-	}
+	}))
 	if _, err := c.stream.Erase(wait.Context(t), "ada"); !errors.Is(err, interrupted) {
 		t.Fatalf("the erasure returned %v, want %v", err, interrupted)
 	}
 	wantSnapshots(t, dir, 0)
 
-	c.archive.beforeErase = nil
+	c.archive.beforeErase.Store(nil)
 	_, err := c.stream.Erase(wait.Context(t), "ada")
 	check(t, err)
 	c.wantState(t, 0, 0)

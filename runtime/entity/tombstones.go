@@ -19,10 +19,14 @@ import (
 // An entity checks its locked key lockPolls times, every lockPollInterval, before its calls fail.
 const lockPolls, lockPollInterval = 100, 20 * time.Millisecond
 
-var (
-	errLocked  = fmt.Errorf("%w: the key is being erased or removed; try again later", evtlog.ErrUnavailable)
-	errRevived = fmt.Errorf("%w, but its records were put back from an older copy; erase the key again", evtlog.ErrErased)
-)
+var errRevived = errors.New("the key was erased, but its records were put back from an older copy; erase the key again")
+
+// lockedError matches [evtlog.ErrUnavailable], which callers retry, but omits that error's text about Redis.
+type lockedError struct{}
+
+func (lockedError) Error() string { return "the key is being erased or removed; try again later" }
+
+func (lockedError) Unwrap() error { return evtlog.ErrUnavailable }
 
 // checkTombstone brings h.tombstone up to the given version, and discards a state that contains erased records.
 func (h *history[S, E]) checkTombstone(ctx context.Context, version evtlog.ID) error {
@@ -100,10 +104,10 @@ func (l *streamLog) Tombstone(ctx context.Context, key string, version evtlog.ID
 			return t, err
 		}
 		if err := supervise.Wait(ctx, lockPollInterval); err != nil {
-			return tombstone.Tombstone{}, fmt.Errorf("%w: %w", err, errLocked)
+			return tombstone.Tombstone{}, fmt.Errorf("%w: %w", err, lockedError{})
 		}
 	}
-	return tombstone.Tombstone{}, errLocked
+	return tombstone.Tombstone{}, lockedError{}
 }
 
 func (l *streamLog) ConfirmTombstones(ctx context.Context, version evtlog.ID) error {
