@@ -112,7 +112,7 @@ func postingsFollowOn(l ledger) (found []violation) {
 }
 
 // explainsBreak reports whether a documented limit explains why a posting was decided on a wrong
-// state. The preceding record was either trimmed by another Redis client, or erased.
+// state. The preceding record was either trimmed by another Redis client, or erased while Redis had lost the posting.
 func (l ledger) explainsBreak(r record) bool {
 	command, last := l.requests[r.Body], r.Posting.Before.Last
 	if last == "" || l.has(last) {
@@ -125,7 +125,7 @@ func (l ledger) explainsBreak(r record) bool {
 	}
 	before := l.requests[last]
 	trimmed := l.allowedBy(func(fault entry) bool { return fault.Reply == trimming && fault.mayUndo(before, id{}, l.end()) })
-	return trimmed || l.meetsErasure(command)
+	return trimmed || l.meetsErasure(command) && len(l.dataLosses) > 0
 }
 
 // cameBack reports whether a record was erased, and has come back with a loss.

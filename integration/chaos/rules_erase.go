@@ -34,10 +34,10 @@ func erasedIsGone(f *facts) (found []violation) {
 	return found
 }
 
-// escaped reports whether a fault explains that an erased record is seen again. Redis has come back with its
-// data from before the erasure, or it had lost the record while an archiver was about to store it.
+// escaped reports whether a fault explains that an erased record is seen again. Redis must have lost the record
+// before it was archived, so that no tombstone covers it. An older copy of Redis or a slow archiver then brought it back.
 func (f *facts) escaped(r record, erasure, seen entry) bool {
-	return f.mayRevive(erasure, seen.Ended) || f.lostWhileArchiving(r, erasure) && !f.archivedBefore(r.ID, erasure.Began)
+	return (f.mayRevive(erasure, seen.Ended) || f.lostWhileArchiving(r, erasure)) && !f.archivedBefore(r.ID, erasure.Began)
 }
 
 // keptIsExact compares each read of privateStream, and its bucket, with the replies to the appends.
