@@ -278,18 +278,13 @@ func (e *erasure) purgeSet(ctx context.Context, erased tombstone.Set) error {
 		return nil
 	}
 	found := batches{}
-	for after, more := "", true; more; {
-		keys, err := e.Archive.Keys(ctx, e.name(), "", after, archive.MaxKeys)
+	for key, err := range tier.AllKeys(ctx, e.Archive, e.name(), "", "") {
 		if err != nil {
 			return err
 		}
-		for _, key := range keys {
-			if through := erased.Through(key); !through.IsZero() {
-				found[through] = append(found[through], key)
-			}
-			after = key
+		if through := erased.Through(key); !through.IsZero() {
+			found[through] = append(found[through], key)
 		}
-		more = len(keys) == archive.MaxKeys
 	}
 	_, err := e.purge(ctx, found, erased.Covers)
 	return err

@@ -64,7 +64,7 @@ func Open(ctx context.Context, a archive.Archive, stream evtlog.StreamName) (*Lo
 		l.Newest = newest.ID
 	}
 	lock, err := l.newestThrough(ctx, l.lock)
-	l.locked = words(lock, "keys")
+	l.locked = words(lock, "locked")
 	return l, err
 }
 
@@ -175,7 +175,7 @@ func (l *Log) Lock(ctx context.Context, keys []string, now evtid.ID) error {
 	slices.Sort(l.locked)
 	// The archive accepts an identical append as a retry, so two processes could otherwise share one lock.
 	owner := evtlog.F("owner", rand.Text())
-	return l.append(ctx, l.record(l.lock, owner, evtlog.F("keys", strings.Join(l.locked, " "))))
+	return l.append(ctx, l.record(l.lock, owner, evtlog.F("locked", strings.Join(l.locked, " "))))
 }
 
 // New returns a tombstone for a locked key, to be passed to [Log.Add].
