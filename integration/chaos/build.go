@@ -39,8 +39,11 @@ func moduleRoot(ctx context.Context) (string, error) {
 
 // build builds the programs in dir. The workers run this program, unless they need edits to the source of evtlog.
 func (o options) build(ctx context.Context, dir string, withBugs bool) (p programs, err error) {
+	if o.days > 0 {
+		return buildForYear(ctx, dir, withBugs)
+	}
 	if o.transfers {
-		return buildForTransfers(ctx, dir, withBugs)
+		return buildForTransfers(ctx, dir, transferEdits, withBugs)
 	}
 	root, err := moduleRoot(ctx)
 	if err != nil {
@@ -72,14 +75,21 @@ func (o options) build(ctx context.Context, dir string, withBugs bool) (p progra
 // buildForServers builds the evtlog command, and the library that moves the clock of Redis if there is a C compiler.
 func (p *programs) buildForServers(ctx context.Context, root, dir string) error {
 	p.binary = filepath.Join(dir, "evtlog")
-	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O1", "-x", "c", "-", "-o", p.binary+"-clock.so")
-	cc.Stdin = strings.NewReader(clockSource)
-	p.machine.movesClock = cc.Run() == nil
+	p.machine.movesClock = p.buildClock(ctx) == nil
 	sources := map[string]string{}
 	if err := applyEdits(sources, root, shortGCAge); err != nil {
 		return err
 	}
 	return buildWith(ctx, p.binary, "cmd/evtlog", sources)
+}
+
+// clockLibrary returns the path of the library that moves the clock of Redis.
+func (p programs) clockLibrary() string { return p.binary + "-clock.so" }
+
+func (p programs) buildClock(ctx context.Context) error {
+	cc := exec.CommandContext(ctx, "cc", "-shared", "-fPIC", "-O1", "-x", "c", "-", "-o", p.clockLibrary())
+	cc.Stdin = strings.NewReader(clockSource)
+	return cc.Run()
 }
 
 // hasRaceDetector reports whether this program was built with -race.

@@ -106,6 +106,8 @@ func (sum *totals) add(n totals) {
 // verdict is the checker's result for one seed.
 type verdict struct {
 	totals
+	// costs is the table of a simulated year's measurements.
+	costs      string
 	violations []violation
 	// excerpt is the piece of history that shows the first violation.
 	excerpt []entry

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/sharedclock"
 )
 
 // fault breaks a part of the system, and repairs it before it returns.
@@ -445,14 +445,7 @@ func shiftClock(ctx context.Context, s *runner, e *entry) error {
 }
 
 // setClock writes what testdata/clock.c adds to the time.
-func (s *runner) setClock(offset time.Duration) error {
-	f, err := os.OpenFile(s.clock, os.O_CREATE|os.O_WRONLY, 0o600) // truncating the file would crash a process that has mapped it
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(binary.NativeEndian.AppendUint64(nil, uint64(offset.Microseconds())))
-	return errors.Join(err, f.Close())
-}
+func (s *runner) setClock(offset time.Duration) error { return sharedclock.Set(s.clock, offset) }
 
 func redisOutage(ctx context.Context, s *runner, e *entry) error {
 	e.Group = allKnow

@@ -6,6 +6,7 @@
 //	go run ./integration/chaos --for 2m --seed 7        one seed again
 //	go run ./integration/chaos --in-process             on a data directory with the in-process Redis
 //	go run ./integration/chaos --transfers              timed transfers between entities (internal/transfers)
+//	go run ./integration/chaos --transfers --days 365   a simulated year of those transfers
 //	go run ./integration/chaos --seeded-bug ack-first   with a deliberate bug that the checker must find
 //
 // Start with runner.go, which runs one seed. faults.go lists the faults, rules.go lists the
@@ -42,6 +43,8 @@ type options struct {
 	inProcess bool
 	// transfers selects the scenario of package transfers, in which the seed selects the deployment.
 	transfers bool
+	// days, if positive, makes that scenario simulate so many days with the test clock.
+	days int
 	// keep is a directory that gets the logs of each seed. Without it, only those with a violation stay.
 	keep            string
 	parallel        int
@@ -68,11 +71,13 @@ func main() {
 	flag.BoolVar(&o.allFaults, "all-faults", false, "deal every kind of fault among the seeds; each runs until it has caused its share")
 	flag.BoolVar(&o.inProcess, "in-process", inProcessIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=in-process makes it the default")
 	flag.BoolVar(&o.transfers, "transfers", false, "run timed transfers between entities; even seeds use archive nodes, and odd seeds a data directory")
+	flag.IntVar(&o.days, "days", 0, "with --transfers, simulate this many days of releases and incidents; 365 also compares the costs of months 2 and 12")
 	flag.StringVar(&o.keep, "keep", "", "keep the logs and the history of each seed in this directory")
 	again := flag.String("check", "", "run nothing, and check the history in this directory of logs")
 	flag.IntVar(&o.parallel, "parallel", 2, "how many seeds at a time")
 	flag.StringVar(&o.bugs, "seeded-bug", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(o.bugNames(), ", ")+
-		"; with --transfers: "+strings.Join(options{transfers: true}.bugNames(), ", "))
+		"; with --transfers: "+strings.Join(options{transfers: true}.bugNames(), ", ")+
+		"; with --days: "+strings.Join(options{transfers: true, days: 1}.bugNames(), ", "))
 	flag.StringVar(&o.fault, "fault", "", "cause only the faults whose names contain one of these texts, separated by commas")
 	flag.StringVar(&o.output, "o", "text", "text, or json: one object at the end")
 	flag.Parse()
@@ -105,12 +110,15 @@ func main() {
 // run runs all seeds, some at a time.
 func (o options) run(ctx context.Context) (totals, error) {
 	sum := totals{Coverage: coverage{}, Broken: map[string]int{}, Kinds: map[string]int{}}
+	if o.days > 0 && !o.transfers {
+		return sum, errors.New("--days applies only to the transfers; add --transfers")
+	}
 	inSource := false
 	for name := range strings.SplitSeq(o.bugs, ",") {
 		if name != "" && !slices.Contains(o.bugNames(), name) {
 			return sum, fmt.Errorf("--seeded-bug %s is unknown; use one of %s", name, strings.Join(o.bugNames(), ", "))
 		}
-		inSource = inSource || sourceBugs[name].file != "" || transferBugs[name].file != ""
+		inSource = inSource || sourceBugs[name].file != "" || o.transfers && name != ""
 	}
 	bin, err := os.MkdirTemp("", "evtlog-chaos-bin-")
 	if err != nil {
@@ -195,7 +203,7 @@ func (o options) report(seed uint64, v verdict, dir string) {
 	}
 	fmt.Fprint(o.progress, "\r\x1b[K")
 	if o.transfers {
-		v.printTransfers(out, seed)
+		o.printTransfers(out, seed, v)
 	} else {
 		v.print(out, fmt.Sprintf("seed %d (%s)", seed, o.planOf(seed)))
 	}
@@ -211,6 +219,9 @@ func (o options) report(seed uint64, v verdict, dir string) {
 	}
 	if o.transfers {
 		again += " --transfers"
+	}
+	if o.days > 0 {
+		again += fmt.Sprint(" --days ", o.days)
 	}
 	if o.bugs != "" {
 		again += " --seeded-bug " + o.bugs

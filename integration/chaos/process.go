@@ -197,7 +197,7 @@ func (s *runner) newRedis(ctx context.Context, name string) (*redisServer, error
 	r.process = s.process(name, func(int) *exec.Cmd {
 		cmd := exec.Command(devredis.Binary(), args...)
 		if s.movesClock {
-			cmd.Env = append(os.Environ(), "LD_PRELOAD="+s.binary+"-clock.so", "CHAOS_CLOCK="+s.clock)
+			cmd.Env = append(os.Environ(), "LD_PRELOAD="+s.clockLibrary(), "CHAOS_CLOCK="+s.clock)
 		}
 		return cmd
 	})

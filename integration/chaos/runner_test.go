@@ -96,6 +96,28 @@ func TestLongTransfers(t *testing.T) {
 	}
 }
 
+// TestLongYear simulates as many days as it takes to cause each incident once, on both deployments. The
+// nightly run simulates whole years, and compares the costs.
+func TestLongYear(t *testing.T) {
+	long.Test(t)
+	o := options{transfers: true, days: 1, seed: 1, seeds: 2, parallel: 2, print: t.Output(), progress: io.Discard}
+	if inProcessIsChosen() {
+		o.seeds = 1
+	}
+	sum, err := o.run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sum.Violations > 0 {
+		t.Fatalf("%+v", sum)
+	}
+	for _, name := range []string{"deployments", "rollbacks", "restores", "erasures", "removals", "dead_letters", "retries_of_erased"} {
+		if sum.Coverage[name] == 0 {
+			t.Errorf("%s is 0: %s", name, sum.Coverage)
+		}
+	}
+}
+
 func TestEveryKindOfFaultIsDealtOnce(t *testing.T) {
 	t.Parallel()
 	var dealt, want []string
@@ -122,7 +144,7 @@ func TestEveryKindOfFaultIsDealtOnce(t *testing.T) {
 
 func TestSeededBugsFitTheSource(t *testing.T) {
 	t.Parallel()
-	for _, edits := range [][]sourceEdit{directoryEdits, transferEdits} {
+	for _, edits := range [][]sourceEdit{directoryEdits, transferEdits, yearEdits} {
 		if _, err := workerSources("../..", edits, true); err != nil {
 			t.Error(err)
 		}

@@ -195,6 +195,9 @@ func bugFirstUse(key any) bool {
 
 // bugNames returns the seeded bugs of the selected scenario.
 func (o options) bugNames() []string {
+	if o.days > 0 {
+		return slices.Sorted(maps.Keys(yearBugs))
+	}
 	if o.transfers {
 		return slices.Sorted(maps.Keys(transferBugs))
 	}
@@ -206,12 +209,13 @@ func bugEnabled(name string) bool {
 	return slices.Contains(strings.Split(os.Getenv(bugsEnv), ","), name)
 }
 
-// sourcesWithBugs returns the files that differ with all sourceBugs and transferBugs, by their paths.
+// sourcesWithBugs returns the files that differ with all sourceBugs, transferBugs and yearBugs, by their paths.
 // root is the directory of the module.
 func sourcesWithBugs(root string) (map[string]string, error) {
 	sources := map[string]string{}
 	bugs := maps.Clone(sourceBugs)
 	maps.Copy(bugs, transferBugs)
+	maps.Copy(bugs, yearBugs)
 	for _, name := range slices.Sorted(maps.Keys(bugs)) {
 		p := bugs[name]
 		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("bugEnabled(%q)", name)).Replace(p.code)

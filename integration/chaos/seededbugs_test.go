@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"io"
 	"slices"
 	"strings"
@@ -66,7 +67,7 @@ func TestSeededBugsAreFound(t *testing.T) {
 
 // TestSeededBugsAreFoundByTransfers runs each bug alone, because a run ends at its first violation.
 func TestSeededBugsAreFoundByTransfers(t *testing.T) {
-	built, err := buildForTransfers(t.Context(), t.TempDir(), true)
+	built, err := buildForTransfers(t.Context(), t.TempDir(), transferEdits, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,14 +90,41 @@ func TestSeededBugsAreFoundByTransfers(t *testing.T) {
 			t.Parallel()
 			o := runs[name]
 			o.bugs, o.duration = name, 20*time.Second
-			v, err := o.runTransfers(t.Context(), o.seed, t.TempDir(), built)
-			if err != nil {
-				t.Fatal(err)
-			}
-			v.printTransfers(t.Output(), o.seed)
-			if v.Broken[bug.rule] == 0 {
-				t.Errorf("the rule %q is not broken", bug.rule)
-			}
+			o.expectViolation(t, built, bug.rule)
 		})
+	}
+}
+
+// TestSeededBugsAreFoundInAYear uses a data directory and no incidents, unless the bug needs more.
+func TestSeededBugsAreFoundInAYear(t *testing.T) {
+	built, err := buildForYear(t.Context(), t.TempDir(), true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const onDirectory, onNodes = 1, 2
+	runs := map[string]options{
+		"missed-erasure":       {seed: onNodes, fault: "erasure"},
+		"effect-after-erasure": {fault: "erasure"},
+		"no-tombstone-restore": {fault: "bucket"},
+		"remove-unread":        {fault: "stopped consumers"},
+	}
+	for name, bug := range yearBugs {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := options{bugs: name, days: 60, seed: cmp.Or(runs[name].seed, onDirectory), fault: cmp.Or(runs[name].fault, "none")}
+			o.expectViolation(t, built, bug.rule)
+		})
+	}
+}
+
+func (o options) expectViolation(t *testing.T, built programs, rule string) {
+	t.Helper()
+	v, err := o.runTransfers(t.Context(), o.seed, t.TempDir(), built)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.printTransfers(t.Output(), o.seed, v)
+	if v.Broken[rule] == 0 {
+		t.Errorf("the rule %q is not broken", rule)
 	}
 }

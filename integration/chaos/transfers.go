@@ -46,12 +46,12 @@ var transferBugs = map[string]sourceBug{
 }
 
 // buildForTransfers builds the worker and the evtlog command in dir.
-func buildForTransfers(ctx context.Context, dir string, withBugs bool) (p programs, err error) {
+func buildForTransfers(ctx context.Context, dir string, edits []sourceEdit, withBugs bool) (p programs, err error) {
 	root, err := moduleRoot(ctx)
 	if err != nil {
 		return p, err
 	}
-	sources, err := workerSources(root, transferEdits, withBugs)
+	sources, err := workerSources(root, edits, withBugs)
 	if err != nil {
 		return p, err
 	}
@@ -64,12 +64,21 @@ func buildForTransfers(ctx context.Context, dir string, withBugs bool) (p progra
 
 // runTransfers runs one seed of the transfers in dir.
 func (o options) runTransfers(ctx context.Context, seed uint64, dir string, built programs) (verdict, error) {
-	result, err := transfers.Run(ctx, transfers.Config{
-		Seed: seed, Duration: o.duration, Faults: o.fault, Dir: dir,
+	cfg := transfers.Config{
+		Seed: seed, Duration: o.duration, Faults: o.fault, Dir: dir, Days: o.days, ClockLibrary: built.clockLibrary(),
 		Worker: built.worker, Command: built.binary, Env: []string{bugsEnv + "=" + o.bugs, "GOMAXPROCS=2", "GORACE=halt_on_error=1"},
-	})
+	}
+	if o.days > 0 {
+		return runYear(ctx, cfg)
+	}
+	result, err := transfers.Run(ctx, cfg)
 	v := verdict{totals: totals{Seeds: 1, Faults: result.Faults}}
 	v.Coverage = coverage{"transfers": result.Transfers, "restores": result.Restores, "rewound": int(result.Rewound)}
+	return v.withOutcome(err)
+}
+
+// withOutcome adds the violation with which the transfers have ended, and returns any other error.
+func (v verdict) withOutcome(err error) (verdict, error) {
 	broken, isViolation := errors.AsType[*transfers.ViolationError](err)
 	if !isViolation {
 		return v, err
@@ -81,8 +90,9 @@ func (o options) runTransfers(ctx context.Context, seed uint64, dir string, buil
 }
 
 // printTransfers prints the result of runTransfers.
-func (v verdict) printTransfers(out io.Writer, seed uint64) {
-	fmt.Fprintf(out, "seed %d (%s): %d faults, %d violations\n  %s\n", seed, transfers.Config{Seed: seed}.Plan(), v.Faults, v.Violations, v.Coverage)
+func (o options) printTransfers(out io.Writer, seed uint64, v verdict) {
+	fmt.Fprintf(out, "seed %d (%s): %d faults, %d violations\n  %s\n", seed, transfers.Config{Seed: seed, Days: o.days}.Plan(), v.Faults, v.Violations, v.Coverage)
+	fmt.Fprint(out, v.costs)
 	for _, x := range v.violations {
 		fmt.Fprintf(out, "  %s\n", x.text)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
 )
@@ -31,7 +32,9 @@ type deployment struct {
 
 // savedState is a backup, with the transfers that were acknowledged before the backup began.
 type savedState struct {
-	dir          string
+	dir string
+	// bucket is the directory of a bucket that has survived, or "". The new deployment takes it over.
+	bucket       string
 	acknowledged []string
 }
 
@@ -40,12 +43,17 @@ func (d *deployment) start(ctx context.Context, from savedState) error {
 	if err := os.Mkdir(d.dir, 0o700); err != nil {
 		return err
 	}
-	d.job = job{Commit: d.cfg.commit(), Receipts: filepath.Join(d.dir, "receipts")}
+	d.job.Commit, d.job.Receipts = d.cfg.commit(), filepath.Join(d.dir, "receipts")
 	if err := os.WriteFile(d.job.Receipts, []byte(strings.Join(from.acknowledged, "\n")+"\n"), 0o600); err != nil {
 		return err
 	}
 	if err := d.startStorage(ctx); err != nil {
 		return err
+	}
+	if from.bucket != "" {
+		if err := os.CopyFS(d.bucket(), os.DirFS(from.bucket)); err != nil {
+			return err
+		}
 	}
 	if from.dir != "" {
 		if err := d.command(ctx, "restore", "--yes", "--from", from.dir); err != nil {
@@ -58,6 +66,14 @@ func (d *deployment) start(ctx context.Context, from savedState) error {
 		}
 	}
 	return d.startWorker(ctx)
+}
+
+// bucket returns the directory of the bucket.
+func (d *deployment) bucket() string {
+	if d.cfg.hasNodes() {
+		return d.job.Bucket
+	}
+	return datadir.Dir(d.job.Dir).History()
 }
 
 func (d *deployment) stop() {
@@ -104,6 +120,9 @@ func (d *deployment) startRedis(ctx context.Context) (err error) {
 	}
 	host, port, _ := net.SplitHostPort(d.redis.address)
 	d.redis.args = []string{devredis.Binary(), "--bind", host, "--port", port, "--dir", d.dir, "--save", ""}
+	if d.cfg.Days > 0 {
+		d.redis.env = append([]string{"LD_PRELOAD=" + d.cfg.ClockLibrary}, d.cfg.Env...)
+	}
 	d.job.Redis = "redis://" + d.redis.address
 	return d.redis.start(ctx)
 }
@@ -118,6 +137,7 @@ func (d *deployment) startNode(ctx context.Context, name string) error {
 		join = "--peers=" + strings.Join(d.job.Nodes, ",")
 	}
 	p.args = []string{d.cfg.Command, "archive", "serve", "--cluster", "chaos", "--name", name, "--dir", filepath.Join(d.dir, name), "--listen", p.address, join}
+	p.env = d.cfg.Env
 	d.nodes = append(d.nodes, p)
 	d.job.Nodes = append(d.job.Nodes, p.address)
 	return p.start(ctx)

@@ -6,4 +6,8 @@
 //
 // bank.go is the application, and worker.go runs it. deployment.go starts the processes, faults.go
 // disrupts them, and ledger.go contains the rules.
+//
+// [RunYear] uses the same deployments to simulate a year with the test clock. Its files begin with "year".
+// year_bank.go contains the releases of the application, year_incidents.go what happens to them, and
+// year_model.go and year_costs.go the rules.
 package transfers

@@ -37,12 +37,15 @@ var faults = []fault{
 // faults returns the selected faults that apply to the seed's deployment.
 func (c Config) faults() (selected []fault) {
 	for _, f := range faults {
-		named := slices.ContainsFunc(strings.Split(c.Faults, ","), func(text string) bool { return strings.Contains(f.name, text) })
-		if named && (c.hasNodes() || !f.needsNodes) {
+		if c.selects(f.name) && (c.hasNodes() || !f.needsNodes) {
 			selected = append(selected, f)
 		}
 	}
 	return selected
+}
+
+func (c Config) selects(fault string) bool {
+	return slices.ContainsFunc(strings.Split(c.Faults, ","), func(text string) bool { return strings.Contains(fault, text) })
 }
 
 func (r *runner) pick(processes []*process) *process { return processes[r.random.IntN(len(processes))] }

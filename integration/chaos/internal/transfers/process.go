@@ -1,6 +1,7 @@
 package transfers
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -21,6 +22,7 @@ const requestTimeout = 2 * time.Minute
 type process struct {
 	address, log string
 	args, env    []string
+	pid          int
 	// abort ends the run if the process exits without being killed.
 	abort context.CancelCauseFunc
 	// kill sends SIGKILL if the process is running, and waits for its exit.
@@ -43,6 +45,7 @@ func (p *process) start(ctx context.Context) error {
 		cancel()
 		return err
 	}
+	p.pid = cmd.Process.Pid
 	exited := make(chan struct{})
 	p.kill = func() {
 		cancel()
@@ -68,7 +71,16 @@ func (p *process) dial() error {
 
 // call sends a request to a worker. result may be nil.
 func (p *process) call(ctx context.Context, r request, result any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.address+string(r), nil)
+	return p.callWith(ctx, r, nil, result)
+}
+
+// callWith is like call, for a request with arguments.
+func (p *process) callWith(ctx context.Context, r request, args, result any) error {
+	body, err := json.Marshal(args)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.address+string(r), bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

@@ -23,13 +23,17 @@ type Config struct {
 	Dir string
 	// Worker is the path of a program that calls [RunWorker], and Command is the path of the evtlog command.
 	Worker, Command string
-	// Env is added to the environment of the workers, backups and restores.
+	// Env is added to the environment of the workers, archive nodes, backups and restores.
 	Env []string
+	// Days is the number of days with traffic that [RunYear] simulates, and must be zero for [Run].
+	Days int
+	// ClockLibrary is the path of the library with which RunYear moves the clock of Redis.
+	ClockLibrary string
 }
 
 func (c Config) hasNodes() bool { return c.Seed%2 == 0 }
 
-func (c Config) commit() bool { return c.Seed%4 < 2 }
+func (c Config) commit() bool { return c.Seed%4 < 2 || c.Days > 0 }
 
 // Plan describes the deployment and the durability of the seed.
 func (c Config) Plan() string {

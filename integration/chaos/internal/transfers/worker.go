@@ -42,6 +42,10 @@ type job struct {
 	Receipts string
 	// Listen is the address at which the worker serves the runner's requests.
 	Listen string
+	// Release is zero, except in a simulated year.
+	Release release
+	// NoBooking keeps the worker of a simulated year from starting its consumer.
+	NoBooking bool
 }
 
 // worker runs the bank and its clients.
@@ -61,6 +65,9 @@ func RunWorker() error {
 	w := &worker{}
 	if err := json.Unmarshal([]byte(os.Getenv(jobEnv)), &w.job); err != nil {
 		return err
+	}
+	if w.Release != 0 {
+		return runYearWorker(ctx, w.job)
 	}
 	if err := w.open(ctx); err != nil {
 		return err
@@ -145,6 +152,10 @@ const (
 // ServeHTTP performs a request, and responds with its result as JSON.
 func (w *worker) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	result, err := w.perform(r.Context(), request(r.URL.Path))
+	respond(out, result, err)
+}
+
+func respond(out http.ResponseWriter, result any, err error) {
 	if err != nil {
 		http.Error(out, err.Error(), http.StatusInternalServerError)
 		return

@@ -1,0 +1,250 @@
+package transfers
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+)
+
+// maxGrowth limits a cost of month 12, as a multiple of that cost in month 2.
+const maxGrowth = 1.5
+
+// The space that a retained record or a tombstone may take, in one archive and the bucket together.
+const bytesPerRecord, bytesPerTombstone = 100, 600
+
+// quantity is something that the year measures.
+type quantity struct {
+	name string
+	// steady is true if maxGrowth applies. It does not apply to elapsed times, which depend on the machine's other work.
+	steady bool
+	// noisy is true if a busy machine can double a sample. The rule then compares the closest samples of the two months.
+	noisy bool
+}
+
+var (
+	heapSize    = quantity{name: "memory: live heap of the workers, kB", steady: true}
+	redisSize   = quantity{name: "memory: Redis without streams, kB", steady: true}
+	archiveSize = quantity{name: "disk: one archive, kB"}
+	bucketSize  = quantity{name: "disk: bucket, kB"}
+	retained    = quantity{name: "log: retained records"}
+	tombstones  = quantity{name: "log: tombstones"}
+	liveKeys    = quantity{name: "log: live entities"}
+)
+
+// costs contains the samples of one month.
+type costs map[quantity][]float64
+
+func (c costs) add(q quantity, sample float64) { c[q] = append(c[q], sample) }
+
+// of returns the lower median, which ignores the samples that other work has disturbed.
+func (c costs) of(q quantity) float64 { return slices.Sorted(slices.Values(c[q]))[(len(c[q])-1)/2] }
+
+func (c costs) quantities() []quantity {
+	return slices.SortedFunc(maps.Keys(c), func(a, b quantity) int { return strings.Compare(a.name, b.name) })
+}
+
+func tabulate(early, late costs) string {
+	var table strings.Builder
+	fmt.Fprintf(&table, "  %-40s %9s %9s %6s\n", "", "month 2", "month 12", "ratio")
+	for _, q := range early.quantities() {
+		fmt.Fprintf(&table, "  %-40s %9.1f %9.1f %6.2f\n", q.name, early.of(q), late.of(q), late.of(q)/early.of(q))
+	}
+	return table.String()
+}
+
+func checkCosts(early, late costs) error {
+	for _, q := range early.quantities() {
+		from, to := early.of(q), late.of(q)
+		if q.noisy {
+			from, to = slices.Max(early[q]), slices.Min(late[q])
+		}
+		if q.steady && to > maxGrowth*from {
+			return violation(CostsSteady, "%s has grown from %.1f to %.1f", q.name, from, to)
+		}
+	}
+	growth := func(q quantity) float64 { return late.of(q) - early.of(q) }
+	allowed := (growth(retained)*bytesPerRecord + growth(tombstones)*bytesPerTombstone) / 1000
+	if grown := growth(archiveSize) + growth(bucketSize); grown > allowed {
+		return violation(DiskBounded, "it has grown by %.0f kB, want at most %.0f kB", grown, allowed)
+	}
+	return nil
+}
+
+// measure takes samples on the given days, which must be equally long after a deployment.
+func (y *year) measure(c costs, days ...int) step {
+	return func(ctx context.Context) error {
+		for _, d := range days {
+			if err := y.liveUntil(d)(ctx); err != nil {
+				return err
+			}
+			if err := y.sampleSizes(ctx, c); err != nil {
+				return err
+			}
+			if err := y.sampleWork(ctx, c); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// sumOfKeys returns the size of all Redis keys except streams, in which the default retention keeps every record.
+const sumOfKeys = `
+local size = 0
+for _, key in ipairs(redis.call('KEYS', '*')) do
+  if redis.call('TYPE', key).ok ~= 'stream' then size = size + redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 0) end
+end
+return size`
+
+// sampleSizes stops the workers, which empties the write-ahead log of a data directory.
+func (y *year) sampleSizes(ctx context.Context, c costs) error {
+	heap, err := y.sumOfWorkers(ctx, getHeap)
+	if err != nil {
+		return err
+	}
+	c.add(heapSize, heap/1000)
+	if err := y.askAll(stopRuntime)(ctx); err != nil {
+		return err
+	}
+	archiveDir := y.job.Dir
+	if y.cfg.hasNodes() {
+		archiveDir = filepath.Join(y.dir, "node-a")
+		size, err := redis.Int(y.askRedis(ctx, "EVAL", sumOfKeys, 0))
+		if err != nil {
+			return err
+		}
+		c.add(redisSize, float64(size)/1000)
+	}
+	records := 0
+	for _, w := range y.model.wallets {
+		records += w.records
+	}
+	c.add(retained, float64(records))
+	c.add(tombstones, float64(len(y.model.gone)))
+	c.add(liveKeys, float64(len(y.model.wallets)+len(y.model.payments)))
+	return errors.Join(c.addFiles(archiveSize, archiveDir, y.bucket()), c.addFiles(bucketSize, y.bucket(), ""))
+}
+
+// addFiles adds the size of the files in dir, without those in the subdirectory except. Zeros at the
+// end of a file do not count, because an archive file grows by doubling.
+func (c costs) addFiles(q quantity, dir, except string) error {
+	size := 0
+	err := filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist): // a temporary file
+		case err != nil:
+			return err
+		case path == except:
+			return filepath.SkipDir
+		case info.Mode().IsRegular():
+			data, _ := os.ReadFile(path) // the file may be temporary too
+			size += len(bytes.TrimRight(data, "\x00"))
+		}
+		return nil
+	})
+	c.add(q, float64(size)/1000)
+	return err
+}
+
+// sampleWork measures the start of all workers, until each account has served a command, and then further commands.
+func (y *year) sampleWork(ctx context.Context, c costs) error {
+	const repeats = 5
+	var stopped, started, loaded, ended usage
+	stopped.at = time.Now()
+	steps := []step{y.startWorkers, y.askAll(drainGroup), y.note(&started), y.depositToAll, y.note(&loaded)}
+	if err := inOrder(ctx, slices.Concat(steps, slices.Repeat([]step{y.depositToAll}, repeats), []step{y.note(&ended)})...); err != nil {
+		return err
+	}
+	c.addWork("restart", true, stopped, loaded, 1)
+	c.addWork("command", true, loaded, ended, repeats*len(accounts))
+	// The accounts never finish, and a load depends on the length of the key's own history.
+	c.addWork("load in the restart", false, started, loaded, len(accounts))
+	return nil
+}
+
+// addWork adds the cost of one of n operations.
+func (c costs) addWork(name string, steady bool, before, after usage, n int) {
+	c.add(quantity{name: name + ": allocated, kB", steady: steady}, (after.allocated-before.allocated)/1000/float64(n))
+	c.add(quantity{name: name + ": CPU time, ms", steady: steady, noisy: true}, (after.cpu-before.cpu).Seconds()*1000/float64(n))
+	c.add(quantity{name: name + ": elapsed, ms"}, after.at.Sub(before.at).Seconds()*1000/float64(n))
+}
+
+// depositToAll sends one command to each account, one at a time and always through the same worker.
+func (y *year) depositToAll(ctx context.Context) error {
+	for _, to := range accounts {
+		c := y.newDeposit(to)
+		var a answer
+		if err := y.ask(ctx, y.workers[0], runCommand, arguments{Command: c}, &a); err != nil {
+			return err
+		}
+		y.model.acknowledge(c, a)
+	}
+	return nil
+}
+
+// usage is what all workers have consumed since they started.
+type usage struct {
+	at        time.Time
+	cpu       time.Duration
+	allocated float64
+}
+
+// note stores the usage so far in u.
+func (y *year) note(u *usage) step {
+	return func(ctx context.Context) (err error) {
+		u.at = time.Now()
+		for _, w := range y.workers {
+			u.cpu += w.cpuTime()
+		}
+		u.allocated, err = y.sumOfWorkers(ctx, getAllocated)
+		return err
+	}
+}
+
+func (y *year) sumOfWorkers(ctx context.Context, r request) (sum float64, err error) {
+	for _, w := range y.workers {
+		var n float64
+		if err := w.call(ctx, r, &n); err != nil {
+			return 0, err
+		}
+		sum += n
+	}
+	return sum, nil
+}
+
+// cpuTime reads the statistics of the Linux scheduler, because /proc/PID/stat counts only in steps of 10 ms.
+func (p *process) cpuTime() (sum time.Duration) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.pid))
+	for _, path := range threads {
+		text, _ := os.ReadFile(path) // the thread may have ended
+		var nanos int64
+		_, _ = fmt.Sscan(string(text), &nanos)
+		sum += time.Duration(nanos)
+	}
+	return sum
+}
+
+func allocatedBytes() uint64 {
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return stats.TotalAlloc
+}
+
+func liveHeapBytes() uint64 {
+	runtime.GC()
+	runtime.GC() // the second collection empties each sync.Pool
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return stats.HeapAlloc
+}
