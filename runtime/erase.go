@@ -84,9 +84,7 @@ func (s *Stream) invalidateCopies() {
 
 // archiveNow returns once the records in Redis are archived, by this process or another.
 func (s *Stream) archiveNow(ctx context.Context) error {
-	if s.trimNow != nil && s.trimNow(ctx) == nil {
-		return nil
-	}
+	s.requestArchiving(ctx)
 	return s.archiver.Flush(ctx)
 }
 

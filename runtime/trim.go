@@ -57,10 +57,7 @@ func (s *Stream) trim(ctx context.Context, keep evtlog.Keep) (int64, error) {
 	}
 	defer s.activity.Touch() // a group may now need records from the archive
 	defer s.rt.copies.Invalidate()
-	return s.tiers().Trim(ctx, through, func(ctx context.Context) error {
-		s.requestArchiving(ctx)
-		return s.archiver.Flush(ctx)
-	})
+	return s.tiers().Trim(ctx, through, s.archiveNow)
 }
 
 // checkMayTrim returns an error if Trim is not allowed on this handle. A read-only handle needs an
