@@ -169,3 +169,33 @@ func TestALockWithoutTombstonesErasesNothing(t *testing.T) {
 	}
 	a.wantBalance("ada", 5)
 }
+
+// stallingErasure calls meanwhile once, in an erasure that has stored its tombstones.
+type stallingErasure struct {
+	*history.Archive
+	meanwhile atomic.Pointer[func()]
+}
+
+func (a *stallingErasure) Erase(ctx context.Context, stream evtlog.StreamName, through evtlog.ID, keys ...string) (int, error) {
+	if meanwhile := a.meanwhile.Swap(nil); meanwhile != nil {
+		(*meanwhile)()
+	}
+	return a.Archive.Erase(ctx, stream, through, keys...)
+}
+
+func TestAStalledErasureSparesTheNewRecordsOfItsKey(t *testing.T) {
+	t.Parallel()
+	store := &stallingErasure{Archive: withBucket(t).(*history.Archive)}
+	srv, a, b := twoProcesses(t, commitTo(store), config{})
+	a.do("ada", deposit(5))
+	store.meanwhile.Store(new(func() {
+		srv.Do("FLUSHALL") // ends the lease
+		b.erase("ada")
+		b.do("ada", deposit(1))
+	}))
+
+	a.erase("ada")
+	if got := b.stateFromLog("ada"); got != (account{1, 1}) {
+		t.Error(got)
+	}
+}

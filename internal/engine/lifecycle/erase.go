@@ -48,15 +48,24 @@ type erasure struct {
 	state redislog.State
 }
 
+// eraseRequest is the state that all attempts to erase a batch of keys share.
+type eraseRequest struct {
+	keys []string
+	// through is the ID up to which the keys are erased, or zero until the tombstones are stored. A later attempt
+	// must keep it, because another process may have finished the erasure, and the keys may have new records.
+	through evtid.ID
+}
+
 // Erase removes the records with the given keys from all tiers and from the copies that consumer
 // groups hold, and returns the number of records. The caller must then erase the dead-letter stream,
 // even after an [*UnarchivableError].
 func (s Stream) Erase(ctx context.Context, keys []string) (erased int, err error) {
 	var unarchivable []string
 	for batch := range slices.Chunk(keys, tombstone.MaxKeys) {
+		request := &eraseRequest{keys: batch}
 		var left []string
 		err := s.withErasure(ctx, func(e *erasure) error {
-			result, err := e.erase(ctx, batch)
+			result, err := e.erase(ctx, request)
 			erased += result.records
 			left = result.unarchivable
 			return err
@@ -143,9 +152,9 @@ func awaitLease(ctx context.Context, l *lease.Lease) (release func(), err error)
 	}
 }
 
-func (e *erasure) erase(ctx context.Context, keys []string) (purged, error) {
+func (e *erasure) erase(ctx context.Context, r *eraseRequest) (purged, error) {
 	if !e.state.Ready() { // the stream does not exist, but a deletion may have left records in the bucket
-		return e.purge(ctx, batches{e.state.Published: keys}, matchKeys(keys, e.state.Published))
+		return e.purge(ctx, batches{e.state.Published: r.keys}, matchKeys(r.keys, e.state.Published))
 	}
 	if err := e.bucket.CheckStream(ctx, e.name()); err != nil {
 		return purged{}, err
@@ -154,15 +163,18 @@ func (e *erasure) erase(ctx context.Context, keys []string) (purged, error) {
 	if err != nil {
 		return purged{}, err
 	}
-	var through evtid.ID
-	err = e.storeTombstones(ctx, keys, func(watermark evtid.ID) ([]tombstone.Tombstone, error) {
-		through = watermark
-		return e.describe(ctx, keys, through)
-	})
-	if err != nil {
-		return purged{}, err
+	if r.through.IsZero() {
+		var through evtid.ID
+		err := e.storeTombstones(ctx, r.keys, func(watermark evtid.ID) ([]tombstone.Tombstone, error) {
+			through = watermark
+			return e.describe(ctx, r.keys, through)
+		})
+		if err != nil {
+			return purged{}, err
+		}
+		r.through = through
 	}
-	result, err := e.purge(ctx, batches{through: keys}, matchKeys(keys, through))
+	result, err := e.purge(ctx, batches{r.through: r.keys}, matchKeys(r.keys, r.through))
 	if err != nil {
 		return result, err
 	}
