@@ -16,15 +16,17 @@ import (
 // waits while an erasure has locked the key. The version is cached, so an append carries it as a precondition,
 // and a turn that has read the log without appending checks it again. Package lifecycle has the other side.
 
-// An entity checks its locked key lockPolls times, every lockPollInterval, before its calls fail.
-const lockPolls, lockPollInterval = 100, 20 * time.Millisecond
+// An entity checks its locked key every lockPollInterval, and fails its calls after maxLockWait.
+const maxLockWait, lockPollInterval = 2 * time.Second, 20 * time.Millisecond
 
 var errRevived = errors.New("the key was erased, but its records were put back from an older copy; erase the key again")
 
 // lockedError matches [evtlog.ErrUnavailable], which callers retry, but omits that error's text about Redis.
 type lockedError struct{}
 
-func (lockedError) Error() string { return "the key is being erased or removed; try again later" }
+func (lockedError) Error() string {
+	return "the key is being erased or removed; try again later, or repeat the erasure if it was interrupted"
+}
 
 func (lockedError) Unwrap() error { return evtlog.ErrUnavailable }
 
@@ -90,8 +92,10 @@ func (l *streamLog) tombstoneVersion(ctx context.Context) (evtlog.ID, error) {
 
 func (l *streamLog) Tombstone(ctx context.Context, key string, version evtlog.ID) (tombstone.Tombstone, error) {
 	known := l.tombstones.Load()
-	for poll := range lockPolls {
-		if poll > 0 || known == nil || known.version != version {
+	start := time.Now()
+	for {
+		isCached := known != nil && known.version == version
+		if !isCached {
 			log, err := tombstone.Open(ctx, l.stream.Archive, l.stream.Name)
 			if err != nil {
 				return tombstone.Tombstone{}, err
@@ -103,11 +107,14 @@ func (l *streamLog) Tombstone(ctx context.Context, key string, version evtlog.ID
 		if !locked {
 			return t, err
 		}
+		if !isCached && time.Since(start) > maxLockWait {
+			return tombstone.Tombstone{}, lockedError{}
+		}
+		known = nil
 		if err := supervise.Wait(ctx, lockPollInterval); err != nil {
 			return tombstone.Tombstone{}, fmt.Errorf("%w: %w", err, lockedError{})
 		}
 	}
-	return tombstone.Tombstone{}, lockedError{}
 }
 
 func (l *streamLog) ConfirmTombstones(ctx context.Context, version evtlog.ID) error {
