@@ -254,3 +254,11 @@ func TestPlainRecordsDoNotSplitTheAtomicAppendBeforeThem(t *testing.T) {
 		t.Errorf("the first block contains %d records: %v", blocks[0].Count, err)
 	}
 }
+
+func TestADropOfAnotherVersionIsRejectedByName(t *testing.T) {
+	data := block.Drop{Stream: feed}.Encode()
+	data[3]++
+	if _, err := block.ParseDrop(data); !errors.Is(err, archive.ErrRejected) || !strings.Contains(err.Error(), "same version of evtlog") {
+		t.Error(err)
+	}
+}

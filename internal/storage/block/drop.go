@@ -144,7 +144,10 @@ func IsDrop(data []byte) bool { return bytes.HasPrefix(data, []byte(dropMagic)) 
 
 // ParseDrop decodes and checks a drop. Errors wrap archive.ErrRejected.
 func ParseDrop(data []byte) (Drop, error) {
-	name, rest := cutBytes(bytes.TrimPrefix(data, []byte(dropMagic)))
+	if !IsDrop(data) {
+		return Drop{}, fmt.Errorf("cannot drop records: %w: the request has the format %.4q instead of %q; use the same version of evtlog in all programs and archive nodes", archive.ErrRejected, data, dropMagic)
+	}
+	name, rest := cutBytes(data[len(dropMagic):])
 	encoded, rest := cutBytes(rest)
 	f, ok := DecodeFloor(encoded)
 	d := Drop{Stream: evtlog.StreamName(name), Floor: f}
@@ -159,7 +162,7 @@ func ParseDrop(data []byte) (Drop, error) {
 		k.Span, ok = decodeSpan(rest[hashSize:])
 		d.Keys = append(d.Keys, k)
 	}
-	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxOversizeBytes {
+	if !ok || len(rest) > 0 || len(data) > maxOversizeBytes {
 		return d, fmt.Errorf("cannot drop records of %s: %w: each key must be valid, each span must have two IDs with First <= Last, and all spans must fit in %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
 	}
 	return d, nil
