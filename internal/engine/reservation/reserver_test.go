@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
@@ -90,4 +91,19 @@ func TestPreferredNumberIsGrantedIfFree(t *testing.T) {
 	expect("a released number", New(store, orders), 7, noon+3001, true)
 	expect("the number of a crashed publisher", New(store, orders), 7, noon+3002+length.Milliseconds(), true)
 	expect("the number of other Redis clients", New(store, orders), 0, noon, false)
+}
+
+func TestADeletedStreamWithOneReservationCanBeReservedAgain(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	if _, err := New(store, orders).Reserve(t.Context(), 7, noon); err != nil {
+		t.Fatal(err)
+	}
+	version, _ := store.Watermark(t.Context(), orders.Writers())
+	if err := store.Drop(t.Context(), orders.Writers(), archive.Floor{Deleted: version}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := New(store, orders).Reserve(t.Context(), 7, noon); err != nil {
+		t.Error(err)
+	}
 }

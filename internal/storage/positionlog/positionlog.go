@@ -43,6 +43,9 @@ func readRange(ctx context.Context, a archive.Archive, positions evtlog.StreamNa
 		}
 		records = append(records, r)
 	}
+	if len(records) == 0 && first.Prev().IsZero() { // a read from the start skips dropped records without an error
+		return nil, &evtlog.GapError{Stream: positions, To: last, Reason: "they were replaced or deleted"}
+	}
 	if len(records) == 0 || records[0].ID != first {
 		return nil, fmt.Errorf(`group positions in %s are incomplete: record %s is missing; run "evtlog archive verify"`, positions, first)
 	}
