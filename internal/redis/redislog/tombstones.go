@@ -1,8 +1,8 @@
 package redislog
 
 import (
-	"errors"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/evtlog/evtlog/evtid"
