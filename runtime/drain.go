@@ -23,6 +23,9 @@ const drainPoll = 20 * time.Millisecond
 //
 // Drain also waits until the deadlines of entities that have passed have fired, and until the groups
 // have handled the resulting events. It does not wait for future deadlines.
+//
+// Finally, if a stream's entities have a KeepFinished, Drain uploads that stream to its bucket, and removes
+// the finished keys that are old enough. A removal that has to be delayed is not an error.
 func (rt *Runtime) Drain(ctx context.Context) error {
 	var previous []evtlog.ID
 	for {

@@ -18,11 +18,9 @@ func (s *Stream) newRemover(ctx context.Context, keep time.Duration) *removal.Re
 	return removal.New(removal.Config{Stream: s.name, Policy: policy, Logger: s.rt.cfg.Logger, Needs: s.needs, Remove: entityRuntime{s}.RemoveKeys})
 }
 
-// drainRemovals removes the finished keys that a test has made old enough by advancing the clock.
+// drainRemovals removes the finished keys that are old enough. A program that runs only briefly would
+// otherwise stop before the remover's first attempt.
 func (rt *Runtime) drainRemovals(ctx context.Context) error {
-	if rt.clock == nil {
-		return nil
-	}
 	for _, s := range rt.Streams() {
 		remover := s.remover.Load()
 		if remover == nil {

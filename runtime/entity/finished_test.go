@@ -220,6 +220,22 @@ func TestNewOrShorterKeepFinishedWaitsForADay(t *testing.T) {
 	b.wantKeysAfter(2 * time.Hour)
 }
 
+func TestDrainRemovesFinishedKeysWithoutATestClock(t *testing.T) {
+	t.Parallel()
+	b, dir := &finishingBells{bells: &bells{t: t, clock: testclock.New()}}, t.TempDir()
+	b.start = func(ctx context.Context) (*runtime.Runtime, error) { return embedded.Start(ctx, dir, quietConfig()) }
+	check(t, b.clock.Advance(t.Context(), -3*day))
+	b.restart(keepFor(day))
+	b.set("ada", finishedBell)
+
+	b.clock = nil
+	b.restart(keepFor(day))
+	b.drain()
+	if left := evtlogtest.Records(t, b.stream); len(left) != 0 {
+		t.Errorf("the records %v are left (delay: %v)", left, b.delay())
+	}
+}
+
 func TestFinishedKeyOutlivesTheDeadlineOfAnotherRelease(t *testing.T) {
 	t.Parallel()
 	b := startFinishing(t, runtime.Commit, bellConfig{})
