@@ -18,6 +18,16 @@ func (s *Stream) newRemover(ctx context.Context, keep time.Duration) *removal.Re
 	return removal.New(removal.Config{Stream: s.name, Policy: policy, Logger: s.rt.cfg.Logger, Needs: s.needs, Remove: entityRuntime{s}.RemoveKeys})
 }
 
+func (e entityRuntime) ClearKeepFinished(ctx context.Context) {
+	s := e.stream
+	if !s.archives() {
+		return
+	}
+	_ = s.rt.verifications.run(ctx, openExpiryTimeout, func(ctx context.Context) error { // an outage must not keep the entities from starting
+		return lifecycle.ClearKeepFinished(ctx, s.positions, s.rt.Now())
+	})
+}
+
 // drainRemovals removes the finished keys that are old enough. A program that runs only briefly would
 // otherwise stop before the remover's first attempt.
 func (rt *Runtime) drainRemovals(ctx context.Context) error {

@@ -236,6 +236,18 @@ func TestDrainRemovesFinishedKeysWithoutATestClock(t *testing.T) {
 	}
 }
 
+func TestKeepFinishedIsNewAgainAfterARollback(t *testing.T) {
+	t.Parallel()
+	b := startFinishing(t, runtime.Commit, keepFor(day))
+	b.set("ada", finishedBell)
+	b.restart(bellConfig{})
+	b.wantKeysAfter(3*day, "ada")
+
+	b.restart(keepFor(day))
+	b.wantKeysAfter(23*time.Hour, "ada")
+	b.wantKeysAfter(2 * time.Hour)
+}
+
 func TestFinishedKeyOutlivesTheDeadlineOfAnotherRelease(t *testing.T) {
 	t.Parallel()
 	b := startFinishing(t, runtime.Commit, bellConfig{})

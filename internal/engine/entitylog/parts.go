@@ -53,6 +53,8 @@ type Runtime interface {
 	// version identifies the code that computes deadlines, and maxActive is the limit of active entities.
 	// Unless keepFinished is zero, StartScheduler also starts the actor that removes finished keys.
 	StartScheduler(ctx context.Context, wake Wake, version string, maxActive int, keepFinished time.Duration) error
+	// ClearKeepFinished removes the KeepFinished that another release has stored, unless the archive is unavailable.
+	ClearKeepFinished(ctx context.Context)
 	// AppendAtomic submits an atomic append. With Commit durability, it also waits for the archive.
 	AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (id evtlog.ID, duplicate bool, err error)
 	// RemoveKeys removes all records of each key whose last record still has the given ID, and leaves a tombstone.

@@ -49,6 +49,18 @@ func (p *Policy) proposeKeepFinished(s StoredExpiry) StoredExpiry {
 	return s
 }
 
+// ClearKeepFinished records that a release without KeepFinished has started, so that the next value counts as
+// new. Otherwise the waiting time of a mistaken release would elapse while that release is rolled back.
+func ClearKeepFinished(ctx context.Context, store ExpiryStore, now time.Time) error {
+	_, err := updateExpiry(ctx, store, func(s StoredExpiry) (StoredExpiry, error) {
+		if s.KeepFinished != 0 {
+			s.KeepFinished, s.KeepSinceMS = 0, now.UnixMilli()
+		}
+		return s, nil
+	})
+	return err
+}
+
 // FinishedCutoff applies the longer of KeepFinished and the stored setting to the earlier of Redis's clock
 // and this process's clock. Call it about once an hour, and once per [ProbationStep] while it is postponed.
 func (p *Policy) FinishedCutoff(ctx context.Context) (FinishedCutoff, error) {
