@@ -29,3 +29,16 @@ func TestRestoreRespectsTheTombstonesInTheBucket(t *testing.T) {
 		})
 	}
 }
+
+func TestVerifyFindsDamagedTombstonesInTheBucket(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 2)
+	o.run("erase shop/orders order-1 --yes", true, "1 record")
+	flipBitOf(t, filepath.Join(dir, "history/shop/orders~20~28tombstones~29/ffffffffffffffff.parquet"), "PAR1")
+
+	o.run("archive verify", false, "evtlog archive repair")
+	o.run("archive repair --yes", true, "repaired")
+	o.run("archive verify", true, "ok")
+}

@@ -194,7 +194,7 @@ func (r *Repair) indexBucket(ctx context.Context, file *filestore.Store, stream 
 		return fmt.Errorf("cannot rebuild the key index of %s: %w", stream, ErrBucketNeeded)
 	}
 	store := Store{Archive: file, Bucket: r.Bucket, S3: r.S3}
-	if err := store.VerifyBucket(ctx, stream); err != nil { // Restore would accept a missing object as lost
+	if err := store.verifyObjects(ctx, stream); err != nil { // Restore would accept a missing object as lost
 		return err
 	}
 	tiered, err := store.history()

@@ -27,7 +27,7 @@ func (r *Repair) Objects(ctx context.Context, local archive.Archive, streams []a
 			continue
 		}
 		tier.Progress(ctx, fmt.Sprintf("verifying the objects of %s", stream.Name))
-		err := store.VerifyBucket(ctx, stream.Name)
+		err := store.verifyObjects(ctx, stream.Name)
 		if errors.Is(err, archive.ErrCorrupt) {
 			err = r.repairStream(ctx, store, stream.Name)
 		}

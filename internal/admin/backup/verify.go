@@ -12,10 +12,17 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// VerifyBucket downloads all objects of a stream, and compares their checksums. The store may be in
-// use. The error wraps [archive.ErrCorrupt] if an object is damaged, and [evtlog.ErrUnreachable] if
+// VerifyBucket downloads all objects of a stream and of its tombstones, and compares their checksums. The
+// store may be in use. The error wraps [archive.ErrCorrupt] if an object is damaged, and [evtlog.ErrUnreachable] if
 // an object whose records have left the archive is missing.
 func (s Store) VerifyBucket(ctx context.Context, stream evtlog.StreamName) error {
+	if err := s.verifyObjects(ctx, stream); err != nil {
+		return err
+	}
+	return s.verifyObjects(ctx, stream.Tombstones())
+}
+
+func (s Store) verifyObjects(ctx context.Context, stream evtlog.StreamName) error {
 	before, err := s.bounds(ctx, stream) // read first, so that the listing covers all dropped records
 	if err != nil {
 		return err
