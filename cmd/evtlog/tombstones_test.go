@@ -42,3 +42,19 @@ func TestVerifyFindsDamagedTombstonesInTheBucket(t *testing.T) {
 	o.run("archive repair --yes", true, "repaired")
 	o.run("archive verify", true, "ok")
 }
+
+func TestRestoreErasesAgainInAnObjectThatWasPutBack(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	o, object := operator{t, []string{"--data", dir}}, filepath.Join(dir, "history/shop/orders/ffffffffffffffff.parquet")
+	appendAndUpload(t, dir, 0, 3)
+	older, err := os.ReadFile(object)
+	noError(t, err)
+	o.run("erase shop/orders order-2 --yes", true, "1 record")
+	noError(t, os.Remove(object))
+
+	o.run("archive verify", false, `and then run "evtlog restore"`)
+	noError(t, os.WriteFile(object, older, 0o600))
+	o.run("restore --yes", true, "shop/orders")
+	wantNumbers(t, 2, "--data", dir)
+}

@@ -46,7 +46,7 @@ func FloorConflict(stream evtlog.StreamName, to archive.Floor, watermark evtid.I
 }
 
 // ReasonMissingObject explains why dropped records are unreachable if no object covers them.
-const ReasonMissingObject = `their Parquet object is not in the bucket; use the correct bucket, put the object back, or accept the loss with "evtlog restore"`
+const ReasonMissingObject = `their Parquet object is not in the bucket; use the correct bucket, or put the object back if you have a copy and then run "evtlog restore", which repeats later erasures and accepts any remaining loss`
 
 const (
 	reasonDeleted = "they have expired or were deleted; resume reading after them"
