@@ -185,7 +185,7 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		return err
 	}
 	e.answer(d)
-	h.saveSnapshotIfDue(t)
+	h.saveSnapshotIfDue(t, d.finished)
 	return nil
 }
 

@@ -3,6 +3,7 @@ package entity_test
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -246,6 +247,25 @@ func TestKeepFinishedIsNewAgainAfterARollback(t *testing.T) {
 	b.restart(keepFor(day))
 	b.wantKeysAfter(23*time.Hour, "ada")
 	b.wantKeysAfter(2 * time.Hour)
+}
+
+func TestFinishedKeySavesNoSnapshotAfterALoadFromTheBucket(t *testing.T) {
+	t.Parallel()
+	cfg := keepFor(10 * day)
+	b := startFinishingInDirectory(t, cfg)
+	b.set("done", finishedBell)
+	b.set("open", bell{})
+	b.wantKeysAfter(3*day, "done", "open")
+	b.restart(cfg)
+	for _, key := range []string{"done", "open"} {
+		_, _, err := b.State(wait.Context(t), key)
+		check(t, err)
+	}
+	files, err := filepath.Glob(filepath.Join(b.rt.DataDirectory(), "snapshots", "*", "*"))
+	check(t, err)
+	if len(files) != 1 {
+		t.Errorf("the snapshots are %v, want only that of the open key", files)
+	}
 }
 
 func TestFinishedKeyOutlivesTheDeadlineOfAnotherRelease(t *testing.T) {

@@ -33,16 +33,17 @@ func newSnapshotPolicy(label string, state shape) *snapshotPolicy {
 }
 
 // isSnapshotDue reports whether the next rebuild would replay many events, or read the bucket. The latter
-// does not count for a background call, because a scan would otherwise save every key of the stream.
-func (h *history[S, E]) isSnapshotDue(t *turn[S, E]) bool {
+// does not count for a background call, because a scan would otherwise save every key of the stream. Nor
+// does it count for a finished key, which is usually loaded only in order to be removed.
+func (h *history[S, E]) isSnapshotDue(t *turn[S, E], finished bool) bool {
 	unsaved := h.count - h.snapshotAt
 	onlyBackground := len(t.calls) == 1 && t.calls[0].background
-	return unsaved >= snapshotEvery || unsaved > 0 && h.usedBucket.Load() && !onlyBackground
+	return unsaved >= snapshotEvery || unsaved > 0 && h.usedBucket.Load() && !onlyBackground && !finished
 }
 
 // saveSnapshotIfDue logs failures instead of returning them, because snapshots are optional.
-func (h *history[S, E]) saveSnapshotIfDue(t *turn[S, E]) {
-	if !h.isSnapshotDue(t) {
+func (h *history[S, E]) saveSnapshotIfDue(t *turn[S, E], finished bool) {
+	if !h.isSnapshotDue(t, finished) {
 		return
 	}
 	h.saveSnapshot(t.ctx)
