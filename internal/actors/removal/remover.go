@@ -33,6 +33,9 @@ const (
 	shortInterval = lifecycle.ProbationStep
 	// checkTimeout limits the checks before a batch, so that an outage is reported.
 	checkTimeout = 10 * time.Minute
+	// maxBatch limits how long keys are locked, and how much work a restart discards, because a batch reads
+	// all of its keys from the bucket before it removes any.
+	maxBatch = 5000
 )
 
 // Config connects a remover to its stream. All fields are required.
@@ -217,10 +220,16 @@ func (r *Remover) unfinishedKeys(ctx context.Context, needs Needs, through evtlo
 	return keys, nil
 }
 
-func (r *Remover) remove(ctx context.Context, batch []candidate) error {
-	if len(batch) == 0 {
-		return nil
+func (r *Remover) remove(ctx context.Context, free []candidate) error {
+	for batch := range slices.Chunk(free, maxBatch) {
+		if err := r.removeBatch(ctx, batch); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (r *Remover) removeBatch(ctx context.Context, batch []candidate) error {
 	last := map[string]evtlog.ID{}
 	for _, c := range batch {
 		last[c.key] = c.last
