@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -133,6 +134,8 @@ type Policy struct {
 	// adopted is true once Expire was stored. A writer does that only once, so that it does not undo the
 	// change of an operator or a newer release.
 	adopted bool
+	// adoptFailed is true if the latest call of Adopt returned an error.
+	adoptFailed atomic.Bool
 	// waiting is the stored state during a probation of the clock, and zero otherwise. This process first
 	// saw that state at waitingSince.
 	waiting      StoredExpiry
@@ -144,7 +147,9 @@ type Policy struct {
 func (p *Policy) Adopt(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, err := updateExpiry(ctx, p.Store, func(s StoredExpiry) (StoredExpiry, error) { return p.propose(ctx, s) }); err != nil {
+	_, err := updateExpiry(ctx, p.Store, func(s StoredExpiry) (StoredExpiry, error) { return p.propose(ctx, s) })
+	p.adoptFailed.Store(err != nil)
+	if err != nil {
 		return err
 	}
 	p.adopted = true
@@ -194,6 +199,9 @@ func (p *Policy) refusal(s StoredExpiry, reason string) error {
 // zero ID. That ID has expired according to both Redis's clock and this process's clock. The error is an
 // [*evtlog.ConfigError] if the stored setting does not allow Expire.
 func (p *Policy) Cutoff(ctx context.Context) (evtid.ID, error) {
+	if p.Expire == 0 && p.adoptFailed.Load() { // the archive may still store the Expire of an earlier release
+		return evtid.ID{}, p.Adopt(ctx)
+	}
 	if p.Expire == 0 {
 		return evtid.ID{}, nil
 	}

@@ -18,7 +18,7 @@ type sharedExpiry struct {
 	log    strings.Builder
 }
 
-func (s *sharedExpiry) Expiry(context.Context) (StoredExpiry, error) { return s.stored, nil }
+func (s *sharedExpiry) Expiry(ctx context.Context) (StoredExpiry, error) { return s.stored, ctx.Err() }
 
 func (s *sharedExpiry) SwapExpiry(_ context.Context, _, next StoredExpiry) (bool, error) {
 	s.stored = next
@@ -75,5 +75,19 @@ func TestOldWriterRespectsALongerExpire(t *testing.T) {
 		if _, err := old.accept(t.Context(), time.Now()); !errors.As(err, new(*evtlog.ConfigError)) || s.stored.Expire != longer {
 			t.Errorf("after a change to %s, the old writer got %v, and left %+v", longer, err, s.stored)
 		}
+	}
+}
+
+func TestRemovedExpireIsStoredAfterATimeout(t *testing.T) {
+	var s sharedExpiry
+	old := s.startWriter(t, time.Hour)
+	p := &Policy{Stream: old.Stream, Store: &s, CheckStream: old.CheckStream}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if p.Adopt(ended) == nil {
+		t.Fatal("Adopt succeeded without the archive")
+	}
+	if _, err := p.Cutoff(t.Context()); err != nil || s.stored.Expire != 0 {
+		t.Errorf("the stored Expire is %s (%v), want 0", s.stored.Expire, err)
 	}
 }
