@@ -52,7 +52,7 @@ func TestOnUndecodable(t *testing.T) {
 		"no type, skipped":         {data: "{}"},
 		"no type, replaced":        {data: "{}", returns: replacement, balance: 5},
 		"no type, refused":         {data: "{}", fails: errors.New("unexpected"), wantErr: "unexpected"},
-		"misspelt type, skipped":   {eventType: "depositd", data: "{}"},
+		"misspelt type, skipped":   {eventType: "deposit", data: "{}"},
 		"unregistered replacement": {data: "{}", returns: []event{&deposited{5}}, wantErr: "OnUndecodable returned"},
 		"newer type, skipped":      {seq: "1", eventType: "gifted", data: "{}", wantErr: "unknown event type"},
 		"newer type, replaced":     {seq: "1", eventType: "gifted", data: "{}", returns: replacement, wantErr: "unknown event type"},
