@@ -34,7 +34,7 @@ type quantity struct {
 
 var (
 	heapSize    = quantity{name: "memory: live heap of the workers, kB", steady: true}
-	redisSize   = quantity{name: "memory: Redis without streams, kB", steady: true}
+	redisKeys   = quantity{name: "memory: Redis keys", steady: true}
 	archiveSize = quantity{name: "disk: one archive, kB"}
 	bucketSize  = quantity{name: "disk: bucket, kB"}
 	retained    = quantity{name: "log: retained records"}
@@ -99,14 +99,6 @@ func (y *year) measure(c costs, days ...int) step {
 	}
 }
 
-// sumOfKeys returns the size of all Redis keys except streams, in which the default retention keeps every record.
-const sumOfKeys = `
-local size = 0
-for _, key in ipairs(redis.call('KEYS', '*')) do
-  if redis.call('TYPE', key).ok ~= 'stream' then size = size + redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 0) end
-end
-return size`
-
 // sampleSizes stops the workers, which empties the write-ahead log of a data directory.
 func (y *year) sampleSizes(ctx context.Context, c costs) error {
 	heap, err := y.sumOfWorkers(ctx, getHeap)
@@ -120,11 +112,11 @@ func (y *year) sampleSizes(ctx context.Context, c costs) error {
 	archiveDir := y.job.Dir
 	if y.cfg.hasNodes() {
 		archiveDir = filepath.Join(y.dir, "node-a")
-		size, err := redis.Int(y.askRedis(ctx, "EVAL", sumOfKeys, 0))
+		keys, err := redis.Int(y.askRedis(ctx, "DBSIZE")) // not bytes, because the default retention keeps every record
 		if err != nil {
 			return err
 		}
-		c.add(redisSize, float64(size)/1000)
+		c.add(redisKeys, float64(keys))
 	}
 	records := 0
 	for _, w := range y.model.wallets {
