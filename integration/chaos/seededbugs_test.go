@@ -106,12 +106,13 @@ func TestSeededBugsAreFoundInAYear(t *testing.T) {
 		"missed-erasure":       {seed: onNodes, fault: "erasure"},
 		"effect-after-erasure": {fault: "erasure"},
 		"no-tombstone-restore": {fault: "bucket"},
+		"no-snapshot-requests": {fault: "outage,stopped,erasure"},
 		"remove-unread":        {fault: "stopped consumers"},
 	}
 	for name, bug := range yearBugs {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o := options{bugs: name, days: 60, seed: cmp.Or(runs[name].seed, onDirectory), fault: cmp.Or(runs[name].fault, "none")}
+			o := options{bugs: name, days: 20, seed: cmp.Or(runs[name].seed, onDirectory), fault: cmp.Or(runs[name].fault, "none")}
 			o.expectViolation(t, built, bug.rule)
 		})
 	}

@@ -22,7 +22,7 @@ var yearBugs = map[string]sourceBug{
 	// DoFor ignores tombstones.
 	"effect-after-erasure": {transfers.ErasedStays, "runtime/entity/erased.go", "case c.duplicate:", "case c.duplicate, ON && c.isEffect():"},
 	// A restore ignores the tombstones that only the bucket contains.
-	"no-tombstone-restore": {transfers.ErasedStays, "archive/history/tombstones.go", "a.appendSegment(ctx, name, s)", skipCall},
+	"no-tombstone-restore": {transfers.RestoreWorks, "archive/history/tombstones.go", "a.appendSegment(ctx, name, s)", skipCall},
 	// An entity forgets its request IDs when it loads a snapshot.
 	"no-snapshot-requests": {transfers.RequestsOnce, "runtime/entity/snapshot.go", "clipSlices(&s.State)", "TEXT; if ON { requests = nil }"},
 	// An entity remembers request IDs only for the idempotency window.

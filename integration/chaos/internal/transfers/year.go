@@ -60,8 +60,8 @@ func RunYear(ctx context.Context, cfg Config) (YearResult, error) {
 	defer log.Close()
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	// The processes mostly wait for each other, and a second thread would only spin.
-	cfg.Env = slices.Concat(cfg.Env, []string{sharedclock.Env + "=" + cfg.clockFile(), "GOMAXPROCS=1"})
+	// The two settings of Go save CPU time, because the processes have small heaps and mostly wait for each other.
+	cfg.Env = slices.Concat(cfg.Env, []string{sharedclock.Env + "=" + cfg.clockFile(), "GOMAXPROCS=1", "GOGC=400"})
 	y := &year{
 		deployment: &deployment{cfg: cfg, abort: abort, job: job{Release: 1}}, newest: 1, model: newModel(),
 		random: rand.New(rand.NewPCG(cfg.Seed, 0)), log: slog.New(slog.NewTextHandler(log, nil)), result: YearResult{Counts: map[string]int{}},

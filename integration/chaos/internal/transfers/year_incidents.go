@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/gomodule/redigo/redis"
 )
@@ -101,10 +102,22 @@ func (y *year) eraseAndCrash(ctx context.Context) error {
 		return err
 	}
 	crash := func(ctx context.Context) error { return restart(ctx, y.redis) }
-	if err := inOrder(ctx, y.admitGuest, save, y.eraseGuest, crash, y.tryToRevive); err != nil {
+	if err := inOrder(ctx, y.admitGuest, save, y.eraseGuest, crash, y.tryToRevive, y.auditRedis); err != nil {
 		return err
 	}
 	return os.Remove(filepath.Join(y.dir, "dump.rdb"))
+}
+
+// auditRedis looks for the erased account in Redis, from which a group would receive records that reads do not return.
+func (y *year) auditRedis(ctx context.Context) error {
+	entries, err := y.askRedis(ctx, "XRANGE", y.guest().Branch.Key(), "-", "+")
+	if err != nil {
+		return err
+	}
+	if strings.Contains(fmt.Sprintf("%s", entries), y.guest().Key) {
+		return violation(ErasedStays, "Redis contains records of %s", y.guest().Key)
+	}
+	return nil
 }
 
 func (d *deployment) askRedis(ctx context.Context, command string, args ...any) (any, error) {
@@ -152,7 +165,7 @@ func (y *year) restoreWithBucket(ctx context.Context) error {
 func (y *year) restore(ctx context.Context, saved savedState) error {
 	y.result.Counts["restores"]++
 	if err := y.install(ctx, saved); err != nil {
-		return err
+		return violation(RestoreWorks, "%v", err)
 	}
 	y.model.postponeRemovals(y.now())
 	return inOrder(ctx, y.retryUnblocked, y.tryToRevive)

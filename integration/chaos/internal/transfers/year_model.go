@@ -15,6 +15,7 @@ const (
 	FinishedRemoved = "a finished key is removed"
 	KeysListed      = "a stream lists exactly the keys that have records"
 	MistakeRejected = "a plain append to a stream of entities is rejected"
+	RestoreWorks    = "a backup can be restored, even after an erasure"
 	CostsSteady     = "the costs of month 12 are within 1.5 times those of month 2"
 	DiskBounded     = "the disk grows only by retained history and tombstones"
 )
@@ -50,12 +51,14 @@ type expectedPayment struct {
 	// payment is the newest event that the log has contained.
 	payment
 	debited, credited bool
+	// delivered is the last stage that the group has received.
+	delivered int
 	// neededAt is the time of the last audit at which the payment had to exist.
 	neededAt time.Time
 }
 
 func (p expectedPayment) isNeeded(now time.Time) bool {
-	return !p.isInLastStage() || !p.credited || now.Sub(time.UnixMilli(p.At)) < keepFinished
+	return !p.isInLastStage() || p.delivered < p.Stage || !p.credited || now.Sub(time.UnixMilli(p.At)) < keepFinished
 }
 
 func newModel() model {
@@ -90,6 +93,7 @@ func (m *model) remove(key string) {
 // book applies the effects that a running consumer group must have applied by now.
 func (m *model) book(now time.Time) {
 	for key, p := range m.payments {
+		p.delivered = p.Stage
 		if p.isFinished() && !p.debited {
 			p.debited = true
 			m.addRecord(p.From, -p.Cents, 0)
