@@ -20,8 +20,9 @@ import (
 // maxGrowth limits a cost of month 12, as a multiple of that cost in month 2.
 const maxGrowth = 1.5
 
-// The space that a retained record or a tombstone may take, in one archive and the bucket together.
-const bytesPerRecord, bytesPerTombstone = 100, 600
+// The space that a retained record or a tombstone may take, in one archive and the bucket together. A batch of
+// removals stores three blocks, which here serve only two tombstones.
+const bytesPerRecord, bytesPerTombstone = 100, 1200
 
 // quantity is something that the year measures.
 type quantity struct {
