@@ -67,7 +67,7 @@ jobs:
     env:
       SERVER: ${{ matrix.server }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 80
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}

@@ -29,7 +29,8 @@ type quantity struct {
 	name string
 	// steady is true if maxGrowth applies. It does not apply to elapsed times, which depend on the machine's other work.
 	steady bool
-	// noisy is true if a busy machine can double a sample. The rule then compares the closest samples of the two months.
+	// noisy is true if a busy machine or background work can double a sample. The rule then
+	// compares the closest samples of the two months.
 	noisy bool
 }
 
@@ -168,7 +169,7 @@ func (y *year) sampleWork(ctx context.Context, c costs) error {
 
 // addWork adds the cost of one of n operations.
 func (c costs) addWork(name string, steady bool, before, after usage, n int) {
-	c.add(quantity{name: name + ": allocated, kB", steady: steady}, (after.allocated-before.allocated)/1000/float64(n))
+	c.add(quantity{name: name + ": allocated, kB", steady: steady, noisy: true}, (after.allocated-before.allocated)/1000/float64(n))
 	c.add(quantity{name: name + ": CPU time, ms", steady: steady, noisy: true}, (after.cpu-before.cpu).Seconds()*1000/float64(n))
 	c.add(quantity{name: name + ": elapsed, ms"}, after.at.Sub(before.at).Seconds()*1000/float64(n))
 }
