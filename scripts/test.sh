@@ -14,7 +14,7 @@
 #   scripts/test.sh --servers [--long|--chaos]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #
 # --tools and --long need chromium, luacheck, npm, nginx, promtool, python3, curl, openssl, ps, mkfs.ext4 and mount, --stall needs ps, and
-# -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
+# -race and --long a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
 # On macOS, run "brew install redis" first. This script must work with the bash 3.2 and the BSD tools of macOS.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
@@ -167,7 +167,7 @@ if $stall; then
 	go build -o "$tmp" ./internal/testing/stall
 	set -- -exec "$tmp/stall" "$@" # go test caches no result of such a run
 fi
-if $race; then
+if $race || [ "$mode" = --long ]; then
 	apt_install "$(go env CC):build-essential"
 fi
 if [ "$mode" = --long ]; then

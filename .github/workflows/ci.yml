@@ -86,7 +86,7 @@ jobs:
           echo "Seeds $first to $((first + 19))" | tee -a "$GITHUB_STEP_SUMMARY"
           go run ./integration/chaos --for 2m --seed "$first" --seeds 20
           go run ./integration/chaos --transfers --for 1m --seed "$first" --seeds 20
-          go run ./integration/chaos --transfers --days 365 --seed "$first" --seeds 4
+          go run ./integration/chaos --transfers --days 365 --seed "$first" --seeds 4 --parallel 1
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
