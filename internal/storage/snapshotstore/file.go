@@ -3,6 +3,7 @@ package snapshotstore
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -31,7 +32,7 @@ const (
 // hashName returns a file name that is valid on every file system, and does not contain the text, which may be personal data.
 func hashName(text string) string {
 	sum := sha256.Sum256([]byte(text))
-	return fmt.Sprintf("%x", sum[:nameHashBytes])
+	return hex.EncodeToString(sum[:nameHashBytes])
 }
 
 func folderName(archiveLabel string, stream evtlog.StreamName) string {

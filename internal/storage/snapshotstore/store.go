@@ -26,6 +26,8 @@ const MaxBytes = 1 << 20
 // Store is a folder of snapshots. It is safe for concurrent use. All runtimes of a data directory must share one Store.
 type Store struct {
 	root, archiveLabel string
+	// folders caches the path of each stream's folder, because every load of an entity looks for a snapshot.
+	folders sync.Map
 
 	// mu guards fences, and is held while a file is written or removed.
 	mu     sync.Mutex
@@ -53,11 +55,16 @@ func New(root, archiveLabel string) *Store {
 }
 
 func (s *Store) folder(stream evtlog.StreamName) string {
-	return filepath.Join(s.root, folderName(s.archiveLabel, stream))
+	if cached, ok := s.folders.Load(stream); ok {
+		return cached.(string)
+	}
+	folder := filepath.Join(s.root, folderName(s.archiveLabel, stream))
+	s.folders.Store(stream, folder)
+	return folder
 }
 
 func (s *Store) path(stream evtlog.StreamName, key string) string {
-	return filepath.Join(s.folder(stream), hashName(key))
+	return s.folder(stream) + string(filepath.Separator) + hashName(key)
 }
 
 // Get returns the snapshot of a key, or nil if there is none. It returns an error if the file is damaged or unreadable.
