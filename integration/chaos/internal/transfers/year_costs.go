@@ -30,7 +30,7 @@ type quantity struct {
 	// steady is true if maxGrowth applies. It does not apply to elapsed times, which depend on the machine's other work.
 	steady bool
 	// noisy is true if a busy machine or background work can double a sample. The rule then
-	// compares the closest samples of the two months.
+	// compares the lowest sample of each month.
 	noisy bool
 }
 
@@ -69,7 +69,7 @@ func checkCosts(early, late costs) error {
 	for _, q := range early.quantities() {
 		from, to := early.of(q), late.of(q)
 		if q.noisy {
-			from, to = slices.Max(early[q]), slices.Min(late[q])
+			from, to = slices.Min(early[q]), slices.Min(late[q])
 		}
 		if q.steady && to > maxGrowth*from {
 			return violation(CostsSteady, "%s has grown from %.1f to %.1f", q.name, from, to)
