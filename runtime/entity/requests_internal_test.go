@@ -17,21 +17,22 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-type countingLog struct {
-	entitylog.Log
+type countingRuntime struct {
+	entitylog.Runtime
 	appends atomic.Int64
 }
 
-func (l *countingLog) Append(ctx context.Context, key string, last entitylog.LastRecord, records []evtlog.Record) error {
-	l.appends.Add(1)
-	return l.Log.Append(ctx, key, last, records)
+func (r *countingRuntime) AppendAtomic(ctx context.Context, a *redislog.AtomicRequest) (evtlog.ID, bool, error) {
+	r.appends.Add(1)
+	return r.Runtime.AppendAtomic(ctx, a)
 }
 
 // CountAppends returns a counter of the entities' appends. Call it before the first command.
 func (es *Entities[S, E]) CountAppends() *atomic.Int64 {
-	log := &countingLog{Log: es.log}
-	es.log = log
-	return &log.appends
+	parts := es.log.(*streamLog).stream
+	counting := &countingRuntime{Runtime: parts.Runtime}
+	parts.Runtime = counting
+	return &counting.appends
 }
 
 // delayingRuntime leaves its first append in the queue until the second one arrives.
