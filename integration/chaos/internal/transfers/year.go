@@ -20,7 +20,7 @@ type YearResult struct {
 	Incidents int
 	// Counts counts days, deployments, retries and so on, by name.
 	Counts map[string]int
-	// Costs is a table that compares months 2 and 12. It is empty unless the run has completed a whole year.
+	// Costs is a table that compares months 2 and 12. It is empty unless the run has measured both.
 	Costs string
 }
 
@@ -38,6 +38,7 @@ type year struct {
 	log    *slog.Logger
 	result YearResult
 	model  model
+	costs  costs
 
 	// today is the number of days with traffic so far, and ahead is the offset of the simulated time.
 	today int
@@ -60,12 +61,7 @@ func RunYear(ctx context.Context, cfg Config) (YearResult, error) {
 	defer log.Close()
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	// The two settings of Go save CPU time, because the processes have small heaps and mostly wait for each other.
-	cfg.Env = slices.Concat(cfg.Env, []string{sharedclock.Env + "=" + cfg.clockFile(), "GOMAXPROCS=1", "GOGC=400"})
-	y := &year{
-		deployment: &deployment{cfg: cfg, abort: abort, job: job{Release: 1}}, newest: 1, model: newModel(),
-		random: rand.New(rand.NewPCG(cfg.Seed, 0)), log: slog.New(slog.NewTextHandler(log, nil)), result: YearResult{Counts: map[string]int{}},
-	}
+	y := newYear(cfg, abort, slog.New(slog.NewTextHandler(log, nil)))
 	err = y.run(ctx)
 	if err != nil {
 		err = fmt.Errorf("day %d: %w", y.today, err)
@@ -77,6 +73,15 @@ func RunYear(ctx context.Context, cfg Config) (YearResult, error) {
 		return y.result, context.Cause(ctx)
 	}
 	return y.result, err
+}
+
+func newYear(cfg Config, abort context.CancelCauseFunc, log *slog.Logger) *year {
+	// The two settings of Go save CPU time, because the processes have small heaps and mostly wait for each other.
+	cfg.Env = slices.Concat(cfg.Env, []string{sharedclock.Env + "=" + cfg.clockFile(), "GOMAXPROCS=1", "GOGC=400"})
+	return &year{
+		deployment: &deployment{cfg: cfg, abort: abort, job: job{Release: 1}}, newest: 1, model: newModel(), costs: costs{},
+		random: rand.New(rand.NewPCG(cfg.Seed, 0)), log: log, result: YearResult{Counts: map[string]int{}},
+	}
 }
 
 func (c Config) clockFile() string { return filepath.Join(c.Dir, "clock") }
@@ -97,26 +102,25 @@ func inOrder(ctx context.Context, steps ...step) error {
 }
 
 func (y *year) run(ctx context.Context) error {
-	if err := y.skip(0); err != nil {
-		return err
-	}
-	if err := y.install(ctx, savedState{}); err != nil {
-		return err
-	}
-	early, late := costs{}, costs{}
 	if !y.cfg.isWholeYear() { // measure once, so that every change runs that code too
-		return inOrder(ctx, y.liveFor(3), y.causeIncidents(0), y.measure(early, y.cfg.Days), y.auditAll)
+		return inOrder(ctx, y.begin, y.liveFor(3), y.causeIncidents(0), y.liveUntil(y.cfg.Days), measure(y), y.auditAll)
 	}
-	steps := []step{y.measure(early, 39, 46, 53, 60)}
+	steps := []step{y.begin}
 	for round := range rounds {
 		steps = append(steps, y.liveUntil(firstIncidentDay+round*daysPerRound), y.causeIncidents(round))
 	}
-	steps = append(steps, y.measure(late, 340, 347, 354, 361), y.liveUntil(y.cfg.Days), y.auditAll)
-	if err := inOrder(ctx, steps...); err != nil {
+	return inOrder(ctx, append(steps, y.compareCosts, y.liveUntil(y.cfg.Days), y.auditAll)...)
+}
+
+// begin starts the clock and the first deployment.
+func (y *year) begin(ctx context.Context) error {
+	if err := os.MkdirAll(y.cfg.Dir, 0o700); err != nil {
 		return err
 	}
-	y.result.Costs = tabulate(early, late)
-	return checkCosts(early, late)
+	if err := y.skip(0); err != nil {
+		return err
+	}
+	return y.install(ctx, savedState{})
 }
 
 // install replaces the deployment with a new one, in which all workers run the same release.

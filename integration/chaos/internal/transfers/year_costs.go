@@ -29,9 +29,6 @@ type quantity struct {
 	name string
 	// steady is true if maxGrowth applies. It does not apply to elapsed times, which depend on the machine's other work.
 	steady bool
-	// noisy is true if a busy machine or background work can double a sample. The rule then
-	// compares the lowest sample of each month.
-	noisy bool
 }
 
 var (
@@ -49,8 +46,20 @@ type costs map[quantity][]float64
 
 func (c costs) add(q quantity, sample float64) { c[q] = append(c[q], sample) }
 
-// of returns the lower median, which ignores the samples that other work has disturbed.
-func (c costs) of(q quantity) float64 { return slices.Sorted(slices.Values(c[q]))[(len(c[q])-1)/2] }
+func (c costs) of(q quantity) float64 { return lowerMedian(c[q]) }
+
+func lowerMedian(samples []float64) float64 {
+	return slices.Sorted(slices.Values(samples))[(len(samples)-1)/2]
+}
+
+// ratio divides each late sample by the early sample that was taken just before, and returns the lower median.
+func (q quantity) ratio(early, late costs) float64 {
+	var ratios []float64
+	for i, sample := range late[q] {
+		ratios = append(ratios, sample/early[q][i])
+	}
+	return lowerMedian(ratios)
+}
 
 func (c costs) quantities() []quantity {
 	return slices.SortedFunc(maps.Keys(c), func(a, b quantity) int { return strings.Compare(a.name, b.name) })
@@ -60,19 +69,15 @@ func tabulate(early, late costs) string {
 	var table strings.Builder
 	fmt.Fprintf(&table, "  %-40s %9s %9s %6s\n", "", "month 2", "month 12", "ratio")
 	for _, q := range early.quantities() {
-		fmt.Fprintf(&table, "  %-40s %9.1f %9.1f %6.2f\n", q.name, early.of(q), late.of(q), late.of(q)/early.of(q))
+		fmt.Fprintf(&table, "  %-40s %9.1f %9.1f %6.2f\n", q.name, early.of(q), late.of(q), q.ratio(early, late))
 	}
 	return table.String()
 }
 
 func checkCosts(early, late costs) error {
 	for _, q := range early.quantities() {
-		from, to := early.of(q), late.of(q)
-		if q.noisy {
-			from, to = slices.Min(early[q]), slices.Min(late[q])
-		}
-		if q.steady && to > maxGrowth*from {
-			return violation(CostsSteady, "%s has grown from %.1f to %.1f", q.name, from, to)
+		if ratio := q.ratio(early, late); q.steady && ratio > maxGrowth {
+			return violation(CostsSteady, "%s has grown by a factor of %.2f", q.name, ratio)
 		}
 	}
 	growth := func(q quantity) float64 { return late.of(q) - early.of(q) }
@@ -83,26 +88,41 @@ func checkCosts(early, late costs) error {
 	return nil
 }
 
-// measure takes samples on the given days, which must be equally long after a deployment.
-func (y *year) measure(c costs, days ...int) step {
-	return func(ctx context.Context) error {
-		for _, d := range days {
-			if err := y.liveUntil(d)(ctx); err != nil {
-				return err
-			}
-			if err := y.sampleSizes(ctx, c); err != nil {
-				return err
-			}
-			if err := y.sampleWork(ctx, c); err != nil {
-				return err
-			}
-		}
-		return nil
+// compareCosts measures month 12 alternately with month 2 of a second bank that has the same seed. Samples from
+// this bank's own month 2 would be minutes old, and the speed of a shared machine can double in that time.
+func (y *year) compareCosts(ctx context.Context) error {
+	const daysOlder = 43 * 7 // whole weeks, so that both banks are measured equally long after a deployment
+	cfg := y.cfg
+	cfg.Dir = filepath.Join(cfg.Dir, "young")
+	young := newYear(cfg, y.abort, y.log.With("bank", "young"))
+	defer func() { young.stop() }() // begin replaces the deployment
+	steps := []step{young.begin}
+	for _, d := range []int{39, 46, 53, 60} {
+		steps = append(steps, young.liveUntil(d), y.liveUntil(d+daysOlder), measure(young, y))
 	}
+	if err := inOrder(ctx, steps...); err != nil {
+		return err
+	}
+	y.result.Costs = tabulate(young.costs, y.costs)
+	return checkCosts(young.costs, y.costs)
+}
+
+// measure takes each sample of the given banks in turn.
+func measure(banks ...*year) step {
+	const commandSamples = 5
+	var sizes, restarts, commands []step
+	for _, y := range banks {
+		sizes = append(sizes, y.sampleSizes)
+		restarts = append(restarts, y.sampleRestart)
+		commands = append(commands, y.sampleCommands)
+	}
+	steps := slices.Concat(sizes, restarts, slices.Repeat(commands, commandSamples))
+	return func(ctx context.Context) error { return inOrder(ctx, steps...) }
 }
 
 // sampleSizes stops the workers, which empties the write-ahead log of a data directory.
-func (y *year) sampleSizes(ctx context.Context, c costs) error {
+func (y *year) sampleSizes(ctx context.Context) error {
+	c := y.costs
 	heap, err := y.sumOfWorkers(ctx, getHeap)
 	if err != nil {
 		return err
@@ -151,26 +171,33 @@ func (c costs) addFiles(q quantity, dir, except string) error {
 	return err
 }
 
-// sampleWork measures the start of all workers, until each account has served a command, and then further commands.
-func (y *year) sampleWork(ctx context.Context, c costs) error {
-	const repeats = 5
-	var stopped, started, loaded, ended usage
+// sampleRestart measures the start of all workers, until each account has served a command.
+func (y *year) sampleRestart(ctx context.Context) error {
+	var stopped, started, loaded usage
 	stopped.at = time.Now()
-	steps := []step{y.startWorkers, y.askAll(drainGroup), y.note(&started), y.depositToAll, y.note(&loaded)}
-	if err := inOrder(ctx, slices.Concat(steps, slices.Repeat([]step{y.depositToAll}, repeats), []step{y.note(&ended)})...); err != nil {
+	if err := inOrder(ctx, y.startWorkers, y.askAll(drainGroup), y.note(&started), y.depositToAll, y.note(&loaded)); err != nil {
 		return err
 	}
-	c.addWork("restart", true, stopped, loaded, 1)
-	c.addWork("command", true, loaded, ended, repeats*len(accounts))
+	y.costs.addWork("restart", true, stopped, loaded, 1)
 	// The accounts never finish, and a load depends on the length of the key's own history.
-	c.addWork("load in the restart", false, started, loaded, len(accounts))
+	y.costs.addWork("load in the restart", false, started, loaded, len(accounts))
+	return nil
+}
+
+// sampleCommands measures commands for active entities.
+func (y *year) sampleCommands(ctx context.Context) error {
+	var before, after usage
+	if err := inOrder(ctx, y.note(&before), y.depositToAll, y.depositToAll, y.note(&after)); err != nil {
+		return err
+	}
+	y.costs.addWork("command", true, before, after, 2*len(accounts))
 	return nil
 }
 
 // addWork adds the cost of one of n operations.
 func (c costs) addWork(name string, steady bool, before, after usage, n int) {
-	c.add(quantity{name: name + ": allocated, kB", steady: steady, noisy: true}, (after.allocated-before.allocated)/1000/float64(n))
-	c.add(quantity{name: name + ": CPU time, ms", steady: steady, noisy: true}, (after.cpu-before.cpu).Seconds()*1000/float64(n))
+	c.add(quantity{name: name + ": allocated, kB", steady: steady}, (after.allocated-before.allocated)/1000/float64(n))
+	c.add(quantity{name: name + ": CPU time, ms", steady: steady}, (after.cpu-before.cpu).Seconds()*1000/float64(n))
 	c.add(quantity{name: name + ": elapsed, ms"}, after.at.Sub(before.at).Seconds()*1000/float64(n))
 }
 
