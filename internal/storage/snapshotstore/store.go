@@ -28,6 +28,8 @@ type Store struct {
 	root, archiveLabel string
 	// folders caches the path of each stream's folder, because every load of an entity looks for a snapshot.
 	folders sync.Map
+	// hasFolder contains false for a stream that is known to have no folder, which saves those loads a system call.
+	hasFolder sync.Map
 
 	// mu guards fences, and is held while a file is written or removed.
 	mu     sync.Mutex
@@ -69,11 +71,23 @@ func (s *Store) path(stream evtlog.StreamName, key string) string {
 
 // Get returns the snapshot of a key, or nil if there is none. It returns an error if the file is damaged or unreadable.
 func (s *Store) Get(stream evtlog.StreamName, key string) ([]byte, error) {
+	if !s.mayHaveFolder(stream) {
+		return nil, nil
+	}
 	data, err := readSnapshot(s.path(stream, key))
 	if isAbsent(err) {
 		return nil, nil
 	}
 	return data, err
+}
+
+func (s *Store) mayHaveFolder(stream evtlog.StreamName) bool {
+	exists, isKnown := s.hasFolder.Load(stream)
+	if !isKnown {
+		_, err := os.Lstat(s.folder(stream))
+		exists, _ = s.hasFolder.LoadOrStore(stream, !isAbsent(err)) // a concurrent Put takes precedence
+	}
+	return exists.(bool)
 }
 
 // Generation returns a token that changes at the end of each erasure or deletion in the stream.
@@ -93,6 +107,7 @@ func (s *Store) Put(stream evtlog.StreamName, key, generation, data string) erro
 	if !s.fences[stream].admits(generation) {
 		return nil
 	}
+	s.hasFolder.Store(stream, true)
 	return replaceFile(path, content)
 }
 
